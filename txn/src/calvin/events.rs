@@ -1,4 +1,6 @@
-//! The events that drive the [executor](super::executor).
+//! The events that drive the [executor](super::executor). An *input* is a transaction or
+//! maintenance task, identified by its timestamp in the global order. A node that lags too far to
+//! execute its inputs restores a *checkpoint*, a copy of another replica's data.
 
 use meridian_truetime::Timestamp;
 use tokio::sync::oneshot;
@@ -16,16 +18,16 @@ pub(super) enum Event {
     Closed { sequencer: usize, epoch: Timestamp, inputs: Option<EpochInput> },
     /// The input with this timestamp was executed.
     Done(Timestamp),
-    /// An input's task ended without finishing the input: either other partitions no longer have
-    /// the validation results or rows that it needs, or the executor cancelled it. This node must
-    /// restore a checkpoint.
+    /// An input's execution stopped early, and this node must restore a checkpoint. Either the
+    /// executor cancelled the input, or other partitions no longer have the validation results or
+    /// rows that it needs.
     NeedsCheckpoint,
     /// A sequencer's log was truncated up to this timestamp. If this node's executor has not got
     /// that far, the node must restore a checkpoint.
     Truncated(Timestamp),
     /// A task waits for the execution of all inputs up to this timestamp.
     Wanted(Timestamp),
-    /// The rows that have moved to other partitions may now be deleted.
+    /// This node may now delete its copy of the rows that have moved to other partitions.
     Moved,
     /// A read waits for the earlier inputs that write its keys.
     Read(Read<oneshot::Sender<()>>),

@@ -40,13 +40,15 @@ pub(super) struct Job {
 /// The results that accumulate while an input is executed.
 #[derive(Default)]
 struct Effects {
-    /// The writes that are committed atomically with the record of the node's progress.
+    /// The input's writes. `execute` commits them atomically with the record of how far this node
+    /// has executed.
     batch: WriteBatch,
     /// The checksum of the input's writes in this partition.
     checksum: crc32fast::Hasher,
     /// The time spent waiting for other partitions.
     remote: Duration,
-    /// The procedure's result, if it was re-executed.
+    /// If the input is a stored procedure call that ran again because its reads had changed: the
+    /// new result.
     answer: Option<Vec<u8>>,
 }
 
@@ -98,9 +100,12 @@ pub(super) async fn execute(calvin: &Calvin, at: Timestamp, mut job: Job) -> Res
     let (epoch, held) = (input.waited, calvin.env.moment().since(began));
     let partitions = share.others.len() + usize::from(share.here);
     let executed = Executed { at, epoch, ordered, held, remote, partitions, answer };
-    // Deliver the outcome while `progress` is locked. Otherwise the gateway could see execution
-    // pass the input without an outcome, and would submit the input again. Deliver nothing for an
-    // expired input, because it may be a late duplicate of an input that commits.
+    // A gateway submits its input again if execution passes the input's expiry epoch and no outcome
+    // has arrived. Keep `progress` locked during delivery, so that the gateway cannot see the new
+    // progress before the outcome.
+    //
+    // Deliver nothing for an input that was sequenced after its expiry epoch. It may be a late
+    // duplicate of an input that commits.
     if !has_expired(calvin, &input, at) {
         calvin.outcomes.deliver(input.id, outcome.map(|()| executed));
     }
@@ -124,8 +129,8 @@ async fn run_task(
     effects: &mut Effects,
 ) -> Result<Result<()>> {
     Ok(match &job.input.task {
-        // The input was sequenced after its expiry epoch. Refuse it, because the gateway may
-        // already have submitted the same task again.
+        // The input was sequenced after its deadline, the epoch `expires`. Refuse it, because the
+        // gateway may have taken it for lost and submitted the same task again.
         _ if has_expired(calvin, &job.input, at) => Err(TxnError::Conflict),
         Task::Change(change) => run_transaction(calvin, at, change, job, effects).await?,
         Task::Remove(descriptor) => remove_tablet(calvin, at, descriptor, &mut effects.batch),
@@ -142,7 +147,8 @@ async fn run_task(
             effects.batch.put(large::key(at), at, Some(chunk.to_vec()));
             Ok(())
         }
-        // `execute` turns a large transaction into a `Task::Change`, unless a chunk is missing.
+        // `execute` reassembles a large transaction from its stored chunks into a `Task::Change`.
+        // This arm is reached only if a chunk was missing.
         Task::Large(_) => Err(TxnError::Conflict),
     })
 }
@@ -212,10 +218,12 @@ async fn run_transaction(
     Ok(Ok(()))
 }
 
-/// Writes a transaction's rows. Each full batch of `BATCH_ROWS` is committed at once, and the rest
-/// goes into `effects.batch`. The early commits are safe: no read sees these versions until the
-/// input is finished, and after a crash the node executes the input again. Rows of the tablet map
-/// are never committed early, because a restarting node loads all their versions.
+/// Writes a transaction's rows. Each full batch of `BATCH_ROWS` is committed to storage early, and
+/// the remainder goes into `effects.batch`. The early commits are safe: no read sees these versions
+/// until the input is finished, and after a crash the node executes the input again.
+///
+/// Rows of the tablet map always go into `effects.batch`. A restarting node loads all stored
+/// versions of the map, and would otherwise load those of an unfinished input.
 async fn write(
     calvin: &Calvin,
     at: Timestamp,
@@ -244,7 +252,8 @@ async fn write(
     Ok(())
 }
 
-/// Re-executes a procedure call, and agrees on its outcome with the other partitions.
+/// Runs a stored procedure call again because its reads have changed since the gateway ran it.
+/// Agrees on the new outcome with the other partitions.
 async fn reexecute(
     calvin: &Calvin,
     at: Timestamp,
@@ -259,8 +268,9 @@ async fn reexecute(
         refused => return Ok(refused),
     };
     effects.remote += computed.remote;
-    // The procedure has just read at its own position in the order, so only a duplicate key could
-    // still cause a refusal. Without inserts, skip the second validation and vote.
+    // The second run read at the transaction's own position in the order, so its reads cannot be
+    // stale. Validation could fail only on an insert of an existing key. Without inserts, skip the
+    // second validation and vote.
     if !computed.mutations.iter().any(|it| matches!(it, Mutation::Insert { .. })) {
         return Ok(Ok(computed));
     }

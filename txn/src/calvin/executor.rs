@@ -1,4 +1,5 @@
-//! Schedules the merged input for execution.
+//! Schedules *inputs* (transactions and maintenance tasks) for execution. If this node lags too far
+//! to execute them, it restores a *checkpoint*, a copy of another replica's data.
 //!
 //! One task merges the sequencers' logs into the global order, and requests each input's locks in
 //! that order. An input that holds its locks runs in a task of its own, so inputs without conflicts
@@ -47,8 +48,8 @@ pub(super) struct Executor {
     calvin: Weak<Calvin>,
     sender: UnboundedSender<Event>,
     merge: Merge<EpochInput>,
-    /// For each unfinished batch (one sequencer's inputs in one epoch) taken from `merge`: its last
-    /// timestamp and its size in bytes.
+    /// The last timestamp and the size in bytes of each unfinished batch taken from `merge`. A
+    /// batch is one sequencer's inputs in one epoch. The sizes count towards a memory limit.
     window: VecDeque<(Timestamp, usize)>,
     window_bytes: usize,
     /// Inputs that have not requested locks yet, because an exclusive input comes first.
@@ -65,7 +66,7 @@ pub(super) struct Executor {
     exclusive: Option<Timestamp>,
     /// The timestamp of the last input that was taken from `merge`.
     last: Timestamp,
-    /// The highest timestamp that any task has waited for execution to reach.
+    /// Reads and commits wait for execution to reach a timestamp. This is the highest one so far.
     wanted: Timestamp,
     /// If set, this node must restore a checkpoint that includes this timestamp.
     needed: Option<Timestamp>,
@@ -122,8 +123,8 @@ impl Executor {
                 let _ = self.sender.send(Event::Wanted(Timestamp::MIN));
                 continue;
             }
-            // Publish the progress first, because a re-executed procedure reads the tablet map at
-            // the visible timestamp.
+            // Publish the visible timestamp before starting the inputs. An input may run a stored
+            // procedure again, and the procedure reads the tablet map at the visible timestamp.
             self.publish(&calvin);
             for (at, job) in free {
                 self.begin(&calvin, at, job);
@@ -244,8 +245,8 @@ impl Executor {
                 let (view, (epoch, index, _)) =
                     (calvin.data.snapshot()?, calvin.calendar.decompose(first));
                 let Some(inputs) = input_log::inputs_of(&view, index, epoch)? else {
-                    // The epoch was deleted from the data file. Unless the executor is already past
-                    // all deleted inputs, a checkpoint is needed.
+                    // Log truncation has deleted this batch. If it deleted any input that the
+                    // executor has not taken yet, this node needs a checkpoint.
                     self.needed = Some(input_log::truncated(&view, index)?)
                         .filter(|truncated| *truncated > self.last);
                     return Ok(self.needed.is_none());

@@ -28,7 +28,8 @@ pub(crate) struct Sequenced {
     pub(crate) phases: Phases,
     /// How many partitions took part.
     pub(crate) partitions: usize,
-    /// The procedure's result, if it was re-executed.
+    /// If the input is a stored procedure call that ran again because its reads had changed: the
+    /// new result.
     pub(crate) answer: Option<Vec<u8>>,
 }
 
@@ -77,8 +78,9 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced> {
             Either::Right((Ok(_) | Err(TxnError::Unknown { .. }), _)) => {}
             Either::Right((Err(error), _)) => return Err(error),
         }
-        // Wait for the outcome, or until the expiry epoch is executed. An input without an outcome
-        // by then can never take effect, and is safe to submit again.
+        // Wait for the outcome, or until this node has executed the whole epoch `expires`. Nodes
+        // refuse the input in any later epoch. If it has no outcome by then, it can never take
+        // effect, and is safe to submit again.
         let over = calvin.calendar.next(expires);
         let expired = Box::pin(closing::await_executed(node, over, INPUT_LIFETIME + RETRY_TIMEOUT));
         match select(&mut outcome, expired).await {

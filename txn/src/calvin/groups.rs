@@ -46,9 +46,11 @@ fn spread<D: Ord>(
 }
 
 impl Sequencers {
-    /// Gives each sequencer voters in the regions nearest to its own. The most remote sequencer
-    /// comes last within an epoch, so that the others' inputs need not wait for it to close that
-    /// epoch. Ties are broken by region name, so the order of `members` does not matter.
+    /// Gives each region's sequencer voters in the nearest regions.
+    ///
+    /// Within an epoch, a sequencer's inputs cannot run until all sequencers before it have logged
+    /// that epoch. The most remote sequencer therefore comes last. Ties are broken by region name,
+    /// so the order of `members` does not matter.
     #[must_use]
     pub fn nearest(
         members: &[Member],
@@ -151,7 +153,7 @@ pub(super) fn unavailable(reason: &str) -> TxnError {
     TxnError::Unavailable { tablet: group_id(0), reason: reason.to_owned() }
 }
 
-/// Whether a node's data was written by this engine.
+/// Whether a node's data was written by the Calvin engine.
 pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool> {
     Ok(view.record(CALENDAR)?.is_some())
 }

@@ -23,7 +23,8 @@ pub(crate) struct Change {
     pub(crate) fences: Vec<(u64, u64)>,
     /// The writes, at most one per key.
     pub(crate) mutations: Vec<Mutation>,
-    /// The procedure call to [re-execute](super::reexecution) if the reads have changed.
+    /// If the transaction is a single stored procedure call: the encoded call. If `reads` have
+    /// changed, nodes [re-execute](super::reexecution) the call instead of aborting it.
     pub(crate) call: Option<Vec<u8>>,
 }
 
@@ -69,9 +70,9 @@ impl Task {
         }
     }
 
-    /// Whether the task must run while no other input does. That applies to changes of tablets,
-    /// schemas and the horizon, which all inputs depend on, and to a large transaction, whose keys
-    /// are not known until it is reassembled.
+    /// Whether the task must run while no other input does. All inputs depend on the tablet map,
+    /// the schemas and the garbage collection horizon, so changes to these run alone. So does a
+    /// large transaction, whose keys are not known until its chunks are reassembled.
     pub(super) fn is_exclusive(&self) -> bool {
         match self {
             Self::Change(change) => !change.fences.is_empty() || self.changes_tablets(),

@@ -1,4 +1,5 @@
-//! A sequencer's replicated state: the epochs that it has closed, with their inputs.
+//! A sequencer's replicated state: the epochs that it has closed, with their *inputs* (transactions
+//! and maintenance tasks). A *closed* epoch gets no more inputs from this sequencer.
 //!
 //! Every node has a replica of every sequencer, and therefore all input. Epochs are stored as
 //! *records* (unversioned key-value pairs in the data file), normally until all nodes have executed
@@ -30,9 +31,9 @@ pub(super) struct Entry {
     pub(super) inputs: Vec<Input>,
 }
 
-/// Applying an empty epoch normally writes nothing. If `index % RECORD_INTERVAL == 0`, the replica
-/// stores the last closed epoch and the applied log position anyway, so that the Raft log can be
-/// truncated.
+/// The Raft log can be truncated only up to the stored applied position, but applying an empty
+/// epoch normally stores nothing. Once per this many entries, the replica therefore stores its
+/// applied position and last closed epoch even for an empty epoch.
 const RECORD_INTERVAL: u64 = 256;
 
 /// The approximate size limit of the epochs that `Log::closed_after` returns for one response.
@@ -251,9 +252,9 @@ impl StateMachine for Log {
             let inputs = self.backlog.admit(inputs, command.len());
             heads.event = Some(Event::Closed { sequencer: self.sequencer, epoch, inputs });
         }
-        // The applied log position is stored with every non-empty batch, so store the matching
-        // `Head` too. Otherwise this replica could restart with an outdated last closed epoch, and
-        // accept an entry that the other replicas ignore.
+        // The Raft layer adds the applied log position to every non-empty batch, and resumes there
+        // after a restart. Store the matching `Head` too. Otherwise this replica could restart with
+        // an outdated last closed epoch, and accept an entry that the other replicas ignore.
         if !batch.is_empty() || position.index.is_multiple_of(RECORD_INTERVAL) {
             heads.next.record(self.sequencer, batch);
         }

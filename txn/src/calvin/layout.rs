@@ -1,7 +1,8 @@
 //! Splits, merges and moves of tablets.
 //!
-//! In this engine a tablet has no Raft group. It is only a row of the tablet map, and its id
-//! decides its partition. So each split, merge or move is a transaction on the tablet map.
+//! Under Calvin a tablet has no Raft group. It is only a row of the tablet map, so each split,
+//! merge or move is a transaction on that map. The data is divided into *partitions*, and each node
+//! stores one of them. A tablet's id decides its partition.
 
 use std::sync::Arc;
 

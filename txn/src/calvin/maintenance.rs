@@ -1,6 +1,10 @@
 //! Periodic maintenance: moves each sequencer's voters and leader to their intended nodes, compares
 //! the digests of the replicas' execution results, truncates the input logs, and runs MVCC garbage
 //! collection, whose threshold is the *horizon*.
+//!
+//! An *input* is a transaction or maintenance task in the global order. Each node stores one
+//! *partition* of the data. A lagging node can skip inputs by restoring a *checkpoint*, a copy of
+//! the data of another node in its partition.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -29,7 +33,7 @@ use crate::tablets::map::DirectoryRow;
 /// The interval of maintenance rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Spawns the engine's background tasks.
+/// Spawns Calvin's background tasks.
 pub(crate) fn start(
     node: &Arc<Node>,
     epochs: UnboundedReceiver<(usize, Timestamp)>,
@@ -74,7 +78,8 @@ async fn collect(node: Weak<Node>, retention: Duration) {
     let interval = (retention / 4).clamp(garbage::INTERVAL.0, garbage::INTERVAL.1);
     let (mut silent, mut before) = (BTreeSet::new(), Done::default());
     // `collected` is the horizon at which this node last removed old versions. `due` is the
-    // timestamp of the last executed input, or `None` once the horizon has reached that input.
+    // timestamp that the horizon should eventually reach: that of the last executed input. It is
+    // `None` while the horizon need not rise.
     let (mut collected, mut due) = (Timestamp::MIN, None);
     while let Some(node) = tick_after(interval, &node).await {
         let calvin = node.calvin();
@@ -82,8 +87,9 @@ async fn collect(node: Weak<Node>, retention: Duration) {
             let progress = calvin.progress();
             (progress.done, progress.metadata.horizon)
         };
-        // Do not collect while rows that moved to another partition may still be stored here. A
-        // node that has yet to fetch them needs their versions as they were at the move.
+        // After a tablet moves to another partition, that partition's nodes fetch its row versions
+        // as they were at the move. Do not collect while this node may still keep such rows for
+        // them (`has_past`).
         if horizon > collected && !calvin.history().has_past() {
             match remove_old_versions(&node, horizon).await {
                 Ok(()) => collected = horizon,
@@ -101,7 +107,8 @@ async fn collect(node: Weak<Node>, retention: Duration) {
         let horizon = horizon.min(calvin.visible()).min(needed.unwrap_or(Timestamp::MAX));
         match sequence_horizon(&node, horizon).await {
             Ok(()) => {
-                // Raising the horizon is itself an input, and must not trigger another round.
+                // Raising the horizon is itself an input and advances `done`. Update `before`, so
+                // that the next iteration does not take it for a reason to raise the horizon again.
                 before = calvin.progress().done;
                 due = due.filter(|_| horizon < wanted);
             }
@@ -185,8 +192,10 @@ fn compare_digests(calvin: &Calvin, node: &Node) {
 }
 
 /// How far the slowest other partition has executed, or `None` if no partition is behind this node.
-/// A partition's progress is that of its most advanced node. No checkpoint could bring the
-/// partition further, so the inputs after the returned timestamp must be kept.
+/// A partition's progress is that of its most advanced node.
+///
+/// The inputs after the returned timestamp must be kept. That partition cannot skip them, because
+/// it can get checkpoints only from its own nodes.
 fn lagging_partition(calvin: &Calvin) -> Option<Timestamp> {
     let own = calvin.last();
     let reported = lock(&calvin.reported);

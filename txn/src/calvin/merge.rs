@@ -1,8 +1,8 @@
 //! Merges the sequencers' logs into one global order: a pure state machine.
 //!
-//! Each log is a *lane*. The next inputs come from the lane whose next possible timestamp is
-//! lowest. If that lane's sequencer has not closed the epoch yet, it may still add input, so all
-//! other lanes wait.
+//! Each log is a *lane*. The next inputs (transactions and maintenance tasks) come from the lane
+//! whose next possible timestamp is lowest. Until that lane's sequencer has *closed* (logged) the
+//! epoch of that timestamp, it may still add inputs to the epoch, so all other lanes wait.
 
 use std::collections::VecDeque;
 

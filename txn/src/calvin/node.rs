@@ -1,4 +1,6 @@
-//! The state of the engine on one node: its replicas of the sequencers, and its execution progress.
+//! Calvin's state on one node: its replicas of the sequencers, and its progress in executing
+//! *inputs* (transactions and maintenance tasks). A node that lags too far restores a *checkpoint*,
+//! a copy of another replica's data.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -25,7 +27,7 @@ use crate::gateway::Node;
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
-/// The engine's state on one node.
+/// Calvin's state on one node.
 #[derive(Debug)]
 pub(crate) struct Calvin {
     pub(super) env: Env,
@@ -59,7 +61,8 @@ pub(crate) struct Calvin {
     pub(super) restores: watch::Sender<u64>,
     /// Set to the reason if this replica has diverged from the others and stopped.
     pub(super) diverged: OnceLock<String>,
-    /// The callback that re-executes procedures. The SQL layer sets it after the node has started.
+    /// The callback that runs a stored procedure call again if its reads have changed since the
+    /// gateway ran it. The SQL layer sets the callback after the node has started.
     pub(crate) procedures: watch::Sender<Option<Arc<dyn Procedures>>>,
 }
 
@@ -129,7 +132,7 @@ impl Calvin {
         Ok(())
     }
 
-    /// Campaigns in each sequencer of which this node is the preferred leader.
+    /// Starts a Raft election in each sequencer group whose preferred leader is this node.
     pub(crate) async fn claim_leadership(&self) {
         for sequencer in &self.sequencers {
             if sequencer.wanted().preferred_leader == sequencer.replica.node() {

@@ -1,4 +1,5 @@
-//! Passes the outcome of an input from the executor to the gateway task that waits for it.
+//! Passes the outcome of an *input* (a transaction or maintenance task) from the executor to the
+//! gateway task that submitted the input.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -24,7 +25,8 @@ pub(super) struct Executed {
     pub(super) remote: Duration,
     /// How many partitions took part.
     pub(super) partitions: usize,
-    /// The procedure's result, if it was re-executed.
+    /// If the input is a stored procedure call that ran again because its reads had changed: the
+    /// new result.
     pub(super) answer: Option<Vec<u8>>,
 }
 

@@ -5,8 +5,8 @@
 //! nodes. A tablet's partition is its id modulo the number of partitions, so moving a tablet
 //! changes its id. Every node has the system tablet.
 //!
-//! Tablet boundaries are changed only by inputs that run while no other input does, so they are
-//! well defined at each position in the order.
+//! An *input* is a transaction or maintenance task in the global order. An input that changes
+//! tablet boundaries runs alone, so the boundaries are well defined at each position in the order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -29,8 +29,8 @@ pub(crate) struct Partitions {
     /// This node's partition.
     own: usize,
     id: NodeId,
-    /// Each node with its partition. This node is first, the others follow by distance, and those
-    /// that the membership marks as away are last.
+    /// Each node with its partition. This node is first, and the others follow by distance. Nodes
+    /// that have long been unresponsive (`is_away`) are last.
     nodes: RwLock<Arc<[(NodeId, usize)]>>,
 }
 
@@ -152,7 +152,8 @@ impl Partitions {
         let touched: BTreeSet<Option<usize>> = touched.into_iter().map(|id| self.of(id)).collect();
         let others: BTreeSet<usize> =
             touched.iter().flatten().copied().filter(|other| *other != self.own).collect();
-        // Every node executes changes of the system tablet and of schema versions.
+        // Every node stores the system tablet (`None` in `touched`) and the schema versions. It
+        // takes part if the transaction uses that tablet or raises a schema version (`fences`).
         let here = touched.contains(&None)
             || touched.contains(&Some(self.own))
             || !change.fences.is_empty();
@@ -192,15 +193,16 @@ pub(super) struct Participants {
     pub(super) part: Option<Change>,
 }
 
-/// The successive tablet boundaries, each with the timestamp from which they applied. Old
-/// boundaries are kept until this node deletes the rows that have moved to other partitions, which
-/// lagging nodes may still fetch.
+/// The successive tablet boundaries, each with the timestamp from which they applied. When rows
+/// move to another partition, this node keeps a copy for lagging nodes to fetch. It keeps the old
+/// boundaries until it deletes that copy.
 #[derive(Debug, Default)]
 pub(super) struct BoundaryHistory(Vec<(Timestamp, Arc<Boundaries>)>);
 
 impl BoundaryHistory {
-    /// Loads the history from the versions of the tablet map, starting at `cleared`. Older
-    /// boundaries are not needed: this node has deleted the table rows that it lost before then.
+    /// Loads the history from the versions of the tablet map, starting at `cleared`. This node has
+    /// already deleted the rows that left its partition up to `cleared`, so it needs no older
+    /// boundaries.
     pub(super) fn read(
         view: &DataSnapshot,
         partitions: &Partitions,

@@ -1,5 +1,5 @@
-//! Execution progress: how far a node has executed the global order of inputs, and the *digest*, a
-//! running checksum of the results that replicas compare.
+//! Execution progress: how far a node has executed the global order of *inputs* (transactions and
+//! maintenance tasks), and the *digest*, a running checksum of the results that replicas compare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -41,8 +41,9 @@ pub(super) struct Progress {
     pub(super) is_map_current: bool,
     /// The executor has taken all inputs below this timestamp from the merged logs.
     pub(super) frontier: Timestamp,
-    /// Counts the steps of large transactions: their reassembly and each written batch. Waiting
-    /// reads do not time out as long as this counter keeps rising.
+    /// Incremented when a large transaction is reassembled from its chunks, and for each full batch
+    /// of rows that it writes. Such a transaction can block reads for a long time. The reads do not
+    /// time out while this counter keeps rising.
     pub(super) large_steps: u64,
     /// The digest after each of the most recent inputs.
     history: BTreeMap<Timestamp, u64>,
@@ -103,12 +104,14 @@ impl Progress {
     }
 }
 
-/// When this node last confirmed with all sequencers that it had executed every acknowledged input.
+/// When this node last confirmed that it is up to date. In a *confirmation*, the node asks every
+/// sequencer for its last committed input, and waits until it has executed those inputs. The node
+/// trusts its cached privileges only for a short time after a confirmation.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// When the latest successful confirmation began.
     pub(super) succeeded: Mutex<Option<Moment>>,
-    /// When the last background confirmation was started.
+    /// When this node last spawned a task to confirm again before its cached privileges expire.
     pub(super) started: Mutex<Option<Moment>>,
 }
 
@@ -119,7 +122,8 @@ impl Confirmations {
     }
 }
 
-/// A storage key that exists only while a checkpoint is being restored.
+/// A storage key that exists only while this node restores a checkpoint (a copy of another
+/// replica's data).
 pub(super) const RESTORING: &[u8] = b"calvin/copying";
 
 /// Whether the node's rows are complete, that is, no checkpoint is being restored. `restores` is

@@ -1,11 +1,12 @@
 //! Decides when a read can proceed although some inputs before its timestamp are unfinished: a pure
-//! state machine.
+//! state machine. An *input* is a transaction or maintenance task in the global order.
 //!
 //! Rows are versioned, so later inputs never affect a read. A read waits only for the earlier
 //! inputs that may write its keys. The [`Schedule`] knows these writers once all earlier inputs
-//! have requested their locks. A re-executed procedure therefore waits only for conflicting inputs,
-//! even when it reads from another partition (Thomson et al., section 3.2). Reads cannot deadlock,
-//! because they only wait for earlier inputs.
+//! have requested their locks. A stored procedure that runs again at its position in the order also
+//! reads this way. It therefore waits only for conflicting inputs, even when it reads from another
+//! partition (Thomson et al., section 3.2). Reads cannot deadlock, because they only wait for
+//! earlier inputs.
 
 use std::collections::BTreeMap;
 

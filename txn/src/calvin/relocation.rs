@@ -92,7 +92,8 @@ impl Relocation for SequencerRelocation {
     }
 
     async fn has_caught_up(&self, node: &Node) -> bool {
-        // The latest membership version whose transaction this node has executed.
+        // The membership is a row that transactions update. This returns the stored row's version,
+        // provided that this node has executed everything up to the row's timestamp.
         let executed = || {
             let row =
                 self.0.data.snapshot().ok()?.get(&membership_key(), Timestamp::MAX).ok()??;
@@ -146,7 +147,7 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
         if let Some(new) = wanted.replicas().find(is_missing) {
             return replica.add_learner(new).await;
         }
-        // The leader stays a voter until another node leads.
+        // Keep this node as a voter while it leads, even if `wanted` no longer lists it.
         let mut voters = wanted.voters.clone();
         voters.retain(|voter| !membership.is_removed(*voter));
         voters.extend(Some(here).filter(|here| !wanted.voters.contains(here)));

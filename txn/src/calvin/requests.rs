@@ -1,4 +1,5 @@
-//! The requests between the nodes of a Calvin cluster.
+//! The requests between the nodes of a Calvin cluster. An *input* is a transaction or maintenance
+//! task. A sequencer *closes* an epoch by logging it, and then adds no more inputs to that epoch.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::tablets::map::SYSTEM_TABLET;
 
 /// How long a broadcast waits for a node, in addition to the round trip.
 pub(super) const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long broadcasts stop waiting for a node after it has timed out. They still send to it.
+/// For this long after a node has timed out, broadcasts send to it without awaiting its response.
 const AVOIDED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ pub(super) enum Request {
     /// A request that only the leader of the sequencer `group` can serve.
     Sequencer { group: TabletId, ask: SequencerRequest },
     /// Return the epochs after `after` that sequencer `index` has closed, with their inputs. The
-    /// sender needs the epochs up to `wanted`.
+    /// sender's execution is blocked until it has the epochs up to `wanted`.
     Epochs { index: usize, after: Timestamp, wanted: Timestamp },
     /// Reports that a node has durably executed all inputs up to `through`, with this digest of
     /// their results.

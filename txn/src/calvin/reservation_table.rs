@@ -21,8 +21,8 @@ const LIFETIME: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 struct Reservations {
     reserved: BTreeMap<TxnId, (Vec<KeyRange>, Moment)>,
-    /// This gateway's commits that have been admitted and have not finished. They may already be in
-    /// a sequencer's log, where a new reservation cannot delay them.
+    /// This gateway's unfinished commits that have passed the reservation check in `admit`. They
+    /// may already be in a sequencer's log, where a new reservation cannot delay them.
     in_flight: BTreeSet<TxnId>,
 }
 
@@ -42,7 +42,8 @@ impl Reservations {
     }
 }
 
-/// A guard for an admitted commit, which counts as in flight until the guard is dropped.
+/// A guard for a commit that has passed the reservation check. The commit counts as in flight until
+/// the guard is dropped.
 pub(super) struct Admitted<'t>(&'t ReservationTable, TxnId);
 
 impl Drop for Admitted<'_> {

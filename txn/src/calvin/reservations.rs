@@ -28,13 +28,13 @@ use crate::gateway::transaction::Transaction;
 
 const RENEWAL: Duration = Duration::from_millis(500);
 
-/// On its first attempt, a transaction reserves a range only if the range was written during the
-/// last `BUSY`, or since the transaction's snapshot.
+/// A range counts as busy if it was written within this period, or since the transaction's
+/// snapshot. A transaction's first attempt reserves only busy ranges; a retry reserves any range.
 const BUSY: Duration = Duration::from_secs(5);
 
-/// Sends a reservation to all gateways, and returns the highest timestamp up to which a responding
-/// gateway has executed all inputs. Each gateway first waits, for a limited time, for its commits
-/// in flight.
+/// Sends a reservation to all gateways. Each waits, for a limited time, for its commits in flight,
+/// and responds with the timestamp up to which it has executed all transactions. Returns the
+/// highest of these timestamps.
 async fn send(node: &Node, txn: TxnId, ranges: Vec<KeyRange>) -> Timestamp {
     let calvin = node.calvin();
     let own =
@@ -53,7 +53,8 @@ async fn renew(node: &Node, txn: TxnId, mut ranges: watch::Receiver<Vec<KeyRange
     send(node, txn, Vec::new()).await;
 }
 
-/// See [`Transaction::reserve`].
+/// Implements [`Transaction::reserve`]. After reserving `range`, moves the transaction to a newer
+/// snapshot, or fails with a conflict if its earlier reads have changed.
 pub(super) async fn reserve(txn: &Transaction, range: &KeyRange) -> Result<()> {
     let (node, id) = (&txn.node, txn.id());
     let calvin = node.calvin();

@@ -1,8 +1,8 @@
 //! The deterministic lock manager (Thomson et al., section 3.4): a pure state machine.
 //!
-//! Inputs request all their locks at once, in the global order. An input gets them when every
-//! earlier input that conflicts with it has finished. Conflicting inputs therefore run in order,
-//! others run concurrently, and there are no deadlocks.
+//! *Inputs* (transactions and maintenance tasks) request all their locks at once, in the global
+//! order. An input gets them when every earlier input that conflicts with it has finished.
+//! Conflicting inputs therefore run in order, others run concurrently, and there are no deadlocks.
 //!
 //! The wait graph has an edge for each conflicting pair, so n inputs that wait for one key cost
 //! O(n²).

@@ -1,4 +1,8 @@
 //! A region's sequencer: a Raft group whose leader collects inputs, and logs them epoch by epoch.
+//!
+//! An *input* is a transaction or maintenance task. Logging an epoch *closes* it: this sequencer
+//! adds no more inputs to it. Nodes merge all sequencers' logs by epoch, so an epoch that one
+//! sequencer leaves open holds up the inputs of the others.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -72,7 +76,8 @@ impl Driver {
     /// Runs until the node stops.
     pub(super) async fn run(self, mut inbox: UnboundedReceiver<LeaderMessage>) {
         let replica = &self.sequencer.replica;
-        // Followers also track the latest requested epoch, so that a new leader can close it.
+        // The latest epoch that this sequencer was asked to close. A follower tracks it too, in
+        // order to close that epoch if it becomes the leader.
         let mut wanted = Timestamp::MIN;
         loop {
             if let Some(term) = replica.leader_term() {
@@ -89,8 +94,8 @@ impl Driver {
                             let _ = sender.send(Err(self.not_leader()));
                         }
                         if replica.leader_term() == Some(term) {
-                            // The leader cannot reach a majority, so its proposals are refused for
-                            // now. Pause before trying again.
+                            // `lead` returned although this node is still the leader: Raft refused
+                            // a proposal because no majority is reachable. Pause before retrying.
                             self.env.sleep(CONFIRM_RETRY).await;
                         }
                     }

@@ -1,4 +1,7 @@
 //! Serves the requests of other nodes, which `requests` defines.
+//!
+//! A partition's *vote* is its result of validating its share of a transaction. A *checkpoint* is a
+//! copy of this node's data, from which a lagging node catches up.
 
 use std::sync::{Arc, Weak};
 
@@ -143,7 +146,8 @@ async fn own_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote> 
     }
 }
 
-/// Recomputes this partition's vote on an executed input, after the vote has left the cache.
+/// Recomputes this partition's vote on the already executed transaction at `at`, for a peer that
+/// asks when the vote is no longer in the `VoteCache`.
 async fn recompute_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote> {
     let view = calvin.snapshot().await?;
     let horizon = calvin.progress().metadata.horizon;

@@ -1,5 +1,5 @@
-//! Snapshot reads: waits until the inputs up to a timestamp are executed, and checks whether
-//! earlier reads are still valid.
+//! Snapshot reads: waits until the *inputs* (transactions and maintenance tasks) up to a timestamp
+//! are executed, and checks whether a transaction's earlier reads are still valid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +28,9 @@ pub(super) async fn present(node: &Node) -> Result<Timestamp> {
         .map(|index| ask_sequencer(node, index, SequencerRequest::Last, Effect::Repeatable));
     let last: Vec<Timestamp> = try_join_all(last).await?;
     let last = last.into_iter().max().unwrap_or_default();
-    // There is no need to ask the other sequencers to close the epoch of `last`. Their nodes
-    // replicate the log that contains that input, and they close its epoch when they see it.
+    // Executing the input at `last` may require the other sequencers to close (log) its epoch. They
+    // need no request to do so: every node replicates every sequencer's log, and a sequencer's
+    // leader closes an epoch when it sees input for that epoch in any log.
     calvin.reached(last).await.inspect(|_| calvin.confirmations.record(began))
 }
 
@@ -52,8 +53,9 @@ async fn view(
         match select(ready, Box::pin(closing::await_executed(node, at, READ_TIMEOUT))).await {
             Either::Left((Ok(()), _)) => {
                 let snapshot = calvin.snapshot().await?;
-                // Try again if a checkpoint was restored meanwhile, because the checkpoint may lack
-                // inputs that this node had finished out of order.
+                // Try again if this node has meanwhile replaced its data with a checkpoint from
+                // another replica. The checkpoint may lack writes that this read waited for, if
+                // this node had executed them ahead of earlier inputs.
                 if *calvin.restores.borrow() == restores {
                     break snapshot;
                 }
@@ -95,8 +97,8 @@ pub(super) async fn read(
     }
 }
 
-/// Reads at `at`, or at the garbage collection horizon if that is later. Restoring a checkpoint can
-/// raise the horizon after the caller has chosen its timestamp.
+/// Reads at `at`, or at the garbage collection horizon if that is later. The horizon can pass `at`
+/// after the caller has chosen it, if this node restores a checkpoint from another replica.
 pub(super) async fn read_at_least(
     node: &Node,
     tablet: TabletId,
@@ -123,8 +125,8 @@ pub(super) async fn is_unchanged(node: &Node, change: &Change) -> Result<bool> {
     is_unchanged_between(node, &change.reads.ranges, change.reads.at, now).await
 }
 
-/// Whether these ranges have no writes in `(since, now]`. Also returns false if a partition cannot
-/// tell.
+/// Whether these ranges have no writes in `(since, now]`. Also returns false if garbage collection
+/// or a tablet move has left a partition unable to tell.
 pub(super) async fn is_unchanged_between(
     node: &Node,
     ranges: &[KeyRange],

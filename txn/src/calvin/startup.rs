@@ -1,4 +1,4 @@
-//! Starts a node with this engine: checks or creates its stored settings, and opens the sequencers.
+//! Starts a Calvin node: checks or creates its stored settings, and opens the sequencers.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -41,9 +41,9 @@ const PARTITIONS: &[u8] = b"calvin/partitions";
 /// The storage key of the initial voters of each sequencer.
 const VOTERS: &[u8] = b"calvin/voters";
 
-/// Writes a new node's initial state, or checks that the stored settings match. The returned
-/// sequencers come from the first source that has them: the replicated membership, the data file,
-/// `given`, or the order of the members.
+/// Writes a new node's initial state, or checks that an existing node's stored settings match the
+/// arguments. The voters of the returned sequencers come from the first available source: the
+/// replicated membership, the data file, the caller's choice (`given`), or `Sequencers::in_order`.
 fn create(
     data: &DataStore,
     (epoch, partitions): (Duration, usize),
@@ -71,8 +71,8 @@ fn create(
         }
         let stored = view.record(VOTERS)?.map(|voters| decode(&voters).map(Sequencers));
         let stored = stored.transpose()?.unwrap_or_else(|| in_order.clone());
-        // Without `given`, a new node derives the voters from the list of members, so that list
-        // must still yield the stored voters.
+        // All nodes must agree on the initial voters. Without `given`, a node that is added later
+        // derives them from the list of members, so that list must still yield the stored voters.
         if !stored.fit(&members) || (given.is_none() && stored != in_order) {
             return Err(TxnError::refused(
                 "this list of nodes would change the voters of the sequencers",
@@ -121,8 +121,9 @@ pub(crate) async fn start(
     Ok(node)
 }
 
-/// Opens this node's replicas of all sequencers, and starts the executor. The returned channel
-/// yields the epochs that other sequencers must be asked to close.
+/// Opens this node's replicas of all sequencers, and starts the executor. When a sequencer led by
+/// this node needs the other sequencers to close (log) an epoch, the returned channel yields its
+/// index and that epoch.
 async fn open(
     parts: &NodeParts,
     (voters, given): (usize, Option<Sequencers>),

@@ -27,7 +27,8 @@ pub(super) fn read_set(txn: &Transaction) -> Change {
 
 /// Fails if any acknowledged commit has changed what the transaction has read.
 pub(super) async fn check_snapshot(txn: &Transaction) -> Result<()> {
-    // A re-executed procedure reads at its own position in the order, so it needs no check.
+    // `is_fixed` means that the executor is running a stored procedure call again at its position
+    // in the global order. Reads at that position cannot be stale, so they need no check.
     let is_fixed = txn.state().read.is_fixed;
     if is_fixed || snapshots::is_unchanged(&txn.node, &read_set(txn)).await? {
         return Ok(());
@@ -79,8 +80,8 @@ pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committ
 async fn submit(txn: &Transaction, change: &Change) -> Result<Committed> {
     let (env, began) = (txn.node.env(), txn.node.env().moment());
     if change.mutations.is_empty() && change.fences.is_empty() {
-        // A transaction without writes is not sequenced. If its reads are still current, it is
-        // serialized now.
+        // A transaction without writes need not go through a sequencer. If its reads are still
+        // current, the moment of this check is its position in the serial order.
         if !snapshots::is_unchanged(&txn.node, change).await? {
             return Err(TxnError::Conflict);
         }

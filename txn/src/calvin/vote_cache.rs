@@ -17,8 +17,9 @@ const CAPACITY: usize = 10_000;
 /// The result of one partition's validation.
 pub(super) type Vote = Result<()>;
 
-/// Partitions vote first on the reads and writes that the gateway submitted, and may vote again
-/// after re-executing the transaction's procedure.
+/// Which of a transaction's two possible validations a vote belongs to. The first checks the reads
+/// and writes that the gateway submitted. If it finds stale reads in a stored procedure call, the
+/// call runs again, and a second validation checks any inserts of that run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Round {
     First,
@@ -50,8 +51,9 @@ impl VoteCache {
         }
     }
 
-    /// A channel that yields the vote once it is cast. `None` if the input is already executed
-    /// (`past`) and its vote has left the cache.
+    /// Returns a channel that yields this node's vote on the transaction at `at`, once it is cast.
+    /// `past` says that this node has already executed the transaction. In that case, returns
+    /// `None` if the vote is not in the cache.
     pub(super) fn subscribe(
         &self,
         at: Timestamp,

@@ -6,9 +6,10 @@
 //! unreachable node that is not known to be down may still be using the table, so the DROP fails
 //! until that node responds or is removed from the cluster.
 //!
-//! The tablet stays in the map, because it may have commit decisions that other tablets wait for.
-//! If the tablet regains a majority, its leader removes it from the map. If its nodes leave the
-//! cluster, the cluster's repair task (`operation::controller`) does so.
+//! The tablet stays in the map, because it may have coordinated two-phase commits whose decisions
+//! other tablets still wait for. If the tablet regains a majority, its leader removes it from the
+//! map. If its nodes leave the cluster, the cluster's repair task (`operation::controller`) does
+//! so.
 
 use futures::future::{join_all, try_join_all};
 use meridian_replication::TabletDescriptor;
@@ -26,9 +27,9 @@ use crate::api::{Result, TxnError};
 use crate::tablets::map::{SYSTEM_TABLET, abandoned_key, table_range};
 
 impl Transaction {
-    /// Locks all rows of a root table that the transaction drops, except in *lost* tablets: those
-    /// without a majority because their nodes are down or removed. If there are any, marks the
-    /// table as abandoned.
+    /// Locks all rows of a root (not interleaved) table that the transaction drops. Skips *lost*
+    /// tablets, which have no majority because their nodes are down or removed. If a tablet is
+    /// lost, marks the table as abandoned.
     ///
     /// # Errors
     /// As for [`Transaction::lock`].
