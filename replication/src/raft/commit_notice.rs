@@ -3,8 +3,8 @@
 //! After each commit, openraft sends the followers an append without entries, a *commit notice*. In
 //! a busy group, notices are half of all messages, although the next append would carry the same
 //! commit index. If `StateMachine::followers_may_lag` allows it, a busy leader therefore holds a
-//! notice back, and drops the notice when an append follows. This delays no commit. Followers only
-//! apply an entry later, by at most [`BUSY`].
+//! notice back, and drops the notice when an append follows. This delays no commit. The only cost
+//! is that followers apply an entry up to [`BUSY`] later.
 
 use std::time::Duration;
 

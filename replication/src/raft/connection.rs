@@ -56,8 +56,9 @@ impl Connection {
         decode(&response.map_err(|error| unreachable(&error))?).map_err(|error| broken(&error))
     }
 
-    /// Returns a timeout error once the peer's node has stopped responding to heartbeats. Checks
-    /// once per request timeout, so it waits for at least one such timeout.
+    /// Returns a future that yields a timeout error once the peer's node has stopped responding to
+    /// heartbeats. The future sleeps for `timing.deadline()` before each check, including the
+    /// first.
     pub(super) fn silence(&self) -> BoxFuture<'static, RpcError> {
         let Group { env, node_leases, timing, .. } = &*self.group;
         let (env, detector) = (Arc::clone(env), Arc::clone(&node_leases.detector));

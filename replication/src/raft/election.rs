@@ -84,8 +84,8 @@ pub(super) async fn on_vote(
     }
     let Candidacy { mut request, epoch, relinquished, .. } = candidacy;
     if let Some(notice) = relinquished {
-        // In a leadership transfer, this request may arrive before the old leader's announcement
-        // that it has given up its lease. The candidate therefore forwards that notice.
+        // In a leadership transfer, the old leader notifies the voters that it has given up its
+        // lease. This vote request may overtake that notice, so the request includes a copy.
         group.lease.on_relinquished(notice);
     }
     let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
@@ -94,23 +94,24 @@ pub(super) async fn on_vote(
         if let Some(refusal) = response.filter(|response| !response.vote_granted) {
             return refuse(refusal);
         }
-        // This flag disables openraft's own check for a live leader, because `check_leader` has
-        // already made that decision.
+        // openraft skips its own check for a live leader if a request is marked as a transfer. Mark
+        // this request, because `check_leader` has already done that check.
         request.leadership_transfer = true;
     }
     let _in_order = group.lease.serialize_support().await;
     let (response, prior) = group.lease.vote(instance, candidate, request).await?;
-    // Promise to support the candidate's leader lease only in a leadership transfer, where the
-    // candidate has no rivals. If the candidate lost, this voter would have to withdraw the
-    // promise, which interrupts the leases of all leaders on the candidate's node (`raft::lease`).
+    // A vote can include a promise to support the candidate's leader lease (`raft::lease`). If the
+    // candidate loses, the voter must withdraw that support, which interrupts the leases of all
+    // leaders on the candidate's node. So promise only in a leadership transfer, where the
+    // candidate has no rivals.
     let promise = (is_transfer && response.vote_granted)
         .then(|| group.lease.support_successor(candidate, epoch, term))
         .flatten();
     Ok(Ballot { response, prior, promise })
 }
 
-/// Whether the candidate may lack an entry that this replica once acknowledged, and then lost by
-/// being removed or rebuilt. The *floor* is the last such entry (`raft::rebuild`).
+/// Whether the candidate's log may end before this replica's *floor*: the last entry that this
+/// replica may have acknowledged before a removal or a rebuild erased its log (`raft::rebuild`).
 fn is_below_floor(candidacy: &Candidacy, replica: &Replica) -> bool {
     let lacks_floor = replica.instance.may_lack_floor
         && replica.applied() == 0
@@ -119,11 +120,13 @@ fn is_below_floor(candidacy: &Candidacy, replica: &Replica) -> bool {
         || lacks_floor && candidacy.configuration < replica.group.machine.configuration()
 }
 
-/// Checks a vote or pre-vote request against the current leader. Returns a refusal if that leader
-/// is alive, so that it is not disrupted, unless the candidate has seen a later term. A leader
-/// counts itself as alive while it has a quorum and is not transferring leadership. Without a
-/// refusal, a leader returns an approval, and any other replica returns `None` to let openraft
-/// decide.
+/// Keeps a vote or pre-vote request from disrupting a live leader. A leader counts itself as alive
+/// while it has a quorum and is not transferring leadership. Returns the first of these that
+/// applies:
+///
+/// * A refusal, if the leader is alive and the candidate has seen no term after the leader's.
+/// * An approval, if this replica is the leader.
+/// * `None`, which leaves the decision to openraft.
 async fn check_leader(
     replica: &Replica,
     candidate: NodeId,
@@ -140,8 +143,8 @@ async fn check_leader(
             group.lease.transfer_target(term).is_none() && group.liveness.has_quorum(&followers)
         }
     };
-    // A candidate that has seen a later term cannot follow the current leader, so it is not
-    // refused.
+    // A candidate asks for the term after its own. If its own term is already later than the
+    // leader's, it can never follow that leader, so let the election proceed.
     let has_later_term = request.vote.leader_id.term > vote.leader_id.term + 1;
     if has_live_leader && !has_later_term {
         // If this replica is the leader, send the candidate another heartbeat, which ends the

@@ -57,9 +57,9 @@ impl FailureDetector {
 
     pub(super) fn on_response(&self, from: NodeId, epoch: Epoch) {
         if lock(&self.liveness).on_response(self.env.moment(), from, epoch) {
-            // The peer has become reachable or changed its epoch, so wake the heartbeat task. The
-            // peer counts towards a local leader's lease only after it has acknowledged that
-            // leader's group heartbeat.
+            // The peer has become reachable or changed its epoch. Wake the heartbeat task, so that
+            // this node's leaders send the peer their group heartbeats now. A leader's lease needs
+            // a majority of voters to have acknowledged such a heartbeat.
             self.heartbeat_due.notify_one();
         }
     }

@@ -25,8 +25,8 @@ pub struct LogSummary {
     pub term: u64,
     /// The replica's last entry, or `None` if the replica is waiting for its first snapshot.
     pub last: Option<Position>,
-    /// If the replica was once removed or rebuilt: the last entry that it may have acknowledged
-    /// before then (`raft::rebuild`).
+    /// If a removal or a rebuild (`raft::rebuild`) once erased the replica's log: the last entry
+    /// that the replica may have acknowledged before then.
     pub floor: Option<Position>,
     /// The voters of each configuration in force. There are two configurations during joint
     /// consensus.
@@ -55,8 +55,8 @@ impl Replica {
         let members = learners.iter().chain([&self.instance.node]).map(|node| (node.get(), Member));
         let voters = vec![BTreeSet::from([self.instance.node.get()])];
         let membership = Membership::new(voters, members.collect::<BTreeMap<_, _>>());
-        // The replica accepts the entry from a fictitious leader, and elects itself when that
-        // leader stays silent.
+        // Append the new membership as if a leader on a nonexistent node had sent it. No heartbeat
+        // comes from that node, so this replica then campaigns, and wins as the only voter.
         let id = log_id(Position { term, index: last.index + 1 });
         let request = AppendEntriesRequest {
             vote: Vote::new_committed(term, NO_NODE),

@@ -5,7 +5,9 @@
 //! the leader's node until a given time. The acknowledgement and the promise hold for only one
 //! liveness *epoch* of the leader's node (`raft::liveness`).
 //!
-//! [`GroupLease::reserve`] is the only check of whether the lease may be used.
+//! A leader *reserves* a timestamp by checking that its lease covers the timestamp, and recording
+//! that later leaders must stay above it. [`GroupLease::reserve`] is the only check of whether the
+//! lease may be used.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -42,12 +44,14 @@ struct State {
     binding: Binding,
     /// As a voter: the last lease that a leader gave up before its expiry.
     relinquished: Option<Relinquished>,
-    /// As a candidate: the election's term, and the voters' bounds on earlier leaders' leases.
+    /// As a candidate: the election's term, and what the voters have reported about earlier
+    /// leaders: until when they may serve, and the highest timestamp that they may have assigned.
     prior: (u64, PriorLeases),
     /// As the leader: whether it is serving, and its highest timestamp.
     tenure: Tenure,
-    /// As the leader: the voters that support its lease. An entry counts only while its term, this
-    /// node's epoch and the voter's incarnation (which changes at a restart) are unchanged.
+    /// As the leader: the voters that have acknowledged it. Each entry holds the term, this node's
+    /// epoch, and the voter's incarnation (an ID that changes at each restart) at the time of the
+    /// acknowledgement. The voter counts towards the lease only while all three are unchanged.
     supporters: BTreeMap<NodeId, ((u64, Epoch), Incarnation)>,
     /// As the leader: the voters of a configuration that it is about to propose.
     next_voters: Vec<NodeId>,
@@ -107,7 +111,8 @@ impl GroupLease {
         candidate: NodeId,
         request: VoteRequest<RaftTypes>,
     ) -> Result<(VoteResponse<RaftTypes>, PriorLeases), RaftError<RaftTypes>> {
-        // Support is withdrawn before the vote, so the old lease cannot be extended beyond `prior`.
+        // `prior` tells the candidate when the old leader's lease ends. Withdraw support before
+        // voting, so that this voter cannot help to extend that lease afterwards.
         let (prior, suspension) = self.withdraw_support(instance, candidate);
         let response = instance.raft.vote(request).await?;
         if !response.vote_granted {
@@ -116,9 +121,10 @@ impl GroupLease {
         Ok((response, prior))
     }
 
-    /// Stops supporting the lease of any leader other than `candidate`. If this replica is such a
-    /// leader, it also stops serving. Returns upper bounds on the earlier leases' ends and
-    /// timestamps, and the token for [`Self::resume`].
+    /// Stops supporting the lease of any leader other than `candidate`. If `candidate` is another
+    /// node, this replica also stops serving as the leader. Returns upper bounds on earlier
+    /// leaders' lease expiries and timestamps, and a token with which [`Self::resume`] lets this
+    /// replica serve again.
     fn withdraw_support(&self, instance: &Instance, candidate: NodeId) -> (PriorLeases, u64) {
         let epoch = self.leases.detector.epoch_of(candidate);
         self.update(|State { binding, tenure, .. }, promises| {
@@ -162,8 +168,8 @@ impl GroupLease {
         lock(&self.state).relinquished
     }
 
-    /// Records what a voter sent with its vote: upper bounds on the earlier leases' ends and
-    /// timestamps, and possibly a promise for this candidate's lease.
+    /// On a candidate, records the lease information in a Raft vote. `prior` holds upper bounds on
+    /// earlier leaders' lease expiries and timestamps. `promise` supports this candidate's lease.
     pub(super) fn on_vote(
         &self,
         voter: NodeId,
@@ -221,8 +227,8 @@ impl GroupLease {
         self.add_supporter(self.node, self.leases.incarnation, term, epoch);
     }
 
-    /// After the node's epoch has changed, makes a serving leader count as a supporter of its own
-    /// lease again.
+    /// Renews the leader's support for its own lease if this node has entered a new `epoch`. Like
+    /// any voter's support, the leader's own holds for only one epoch.
     pub(super) fn follow_epoch(&self, term: u64, epoch: Epoch) {
         let state = lock(&self.state);
         let is_outdated = state.supporters.get(&self.node).is_none_or(|it| it.0 != (term, epoch));
@@ -277,8 +283,8 @@ impl GroupLease {
         lock(&self.state).tenure.relinquish(Some(term))
     }
 
-    /// Makes the lease depend on a majority of these voters as well. An empty list removes that
-    /// requirement.
+    /// Sets the voters of a configuration that the leader is about to propose. The lease then needs
+    /// a majority of them as well as of the current voters. An empty list removes that requirement.
     pub(super) fn set_next_voters(&self, voters: Vec<NodeId>) {
         lock(&self.state).next_voters = voters;
     }

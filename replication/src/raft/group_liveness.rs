@@ -31,7 +31,7 @@ struct State {
     is_campaigning: bool,
     /// On the leader: the last group heartbeat that each follower has acknowledged.
     acknowledged: BTreeMap<NodeId, SentHeartbeat>,
-    /// On the leader: its term, and when it was first seen to lead that term.
+    /// On the leader: its term, and when `check_quorum` first saw it leading in that term.
     elected: Option<(u64, Moment)>,
     /// On the leader: whether it has lost contact with a majority.
     is_isolated: bool,
@@ -50,7 +50,8 @@ pub(super) struct SentHeartbeat {
     at: Moment,
 }
 
-/// While this guard exists, the leader sends a group heartbeat in every interval.
+/// Held by a caller that waits for a majority to confirm this replica's leadership. While the guard
+/// exists, the leader sends a group heartbeat in every heartbeat interval.
 pub(super) struct Confirming<'g>(&'g GroupLiveness);
 
 impl Drop for Confirming<'_> {
@@ -138,9 +139,13 @@ impl GroupLiveness {
         lock(&self.state).acknowledged.get(&follower).copied()
     }
 
-    /// Whether the leader should send a group heartbeat. It should if a caller is waiting for a
-    /// majority to confirm the leadership, if a reachable follower would learn something new, or if
-    /// openraft's own lease (`OPENRAFT_LEASE`) is due for renewal.
+    /// Whether the leader should send a group heartbeat. It should in any of these cases:
+    ///
+    /// * A caller is waiting for a majority to confirm the leadership.
+    /// * A reachable follower has not acknowledged the current term, epoch and `applied` index
+    ///   since it last became reachable.
+    /// * openraft's internal lease (`OPENRAFT_LEASE`) is due for renewal. Without that lease,
+    ///   openraft refuses proposals.
     pub(super) fn needs_heartbeat(&self, followers: &[Follower], term: u64, applied: u64) -> bool {
         let is_outdated = |follower: &Follower| {
             let Some(next) = self.heartbeat(follower.node, term, applied) else { return false };

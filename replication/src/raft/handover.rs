@@ -7,8 +7,8 @@
 //! *early votes* reduce that to one:
 //!
 //! 1. The old leader stops appending and relinquishes its lease. Call its last entry `L`. It
-//!    announces to *all* members which node is the target, the highest timestamp reserved under the
-//!    lease, and whether the target is known to have `L`.
+//!    announces to *all* members which node is the target, the highest timestamp that it may have
+//!    assigned, and whether the target is known to have `L`.
 //! 2. Each voter that has `L` durably, as a follower of the old leader, votes for the target in the
 //!    next term without being asked. The old leader does so too, once it has applied `L` and has
 //!    thereby answered its clients. Each vote carries the voter's promise to support the new
@@ -27,7 +27,7 @@
 //!
 //! # Caveats
 //!
-//! * Under load, the target has nearly always yet to acknowledge `L`, so there are no early votes.
+//! * Early votes are rare under load, because the target has seldom acknowledged `L` by step 1.
 //! * A target that does not get a majority of early votes in time asks for votes as in Raft. That
 //!   is always the case during joint consensus.
 //! * If the target fails, the other voters start an ordinary election a little later.
@@ -92,9 +92,9 @@ impl Handover {
         let Self { group, instance, .. } = &**self;
         let Some(term) = instance.leader_term() else { return };
 
-        // Refuse a target that is not a voter: openraft would accept it, and then refuse writes for
-        // the rest of the term. If a transfer to that target has already begun, step down to end
-        // the term.
+        // The target must be a voter. openraft would start a transfer to a non-voter, and then
+        // refuse writes for the rest of the term. If the target stopped being a voter after the
+        // transfer began, openraft is already refusing writes, so step down to end the term.
         if !instance.voters().last().is_some_and(|voters| voters.contains(&to)) {
             if group.lease.transfer_target(term) == Some(to) {
                 instance.step_down(term).await;
@@ -245,8 +245,9 @@ impl Handover {
         was_in_progress
     }
 
-    /// Completes an election that this replica has won. Waits until openraft has learned the
-    /// voters' log positions from the cached votes (`raft::vote_cache`), and then closes the cache.
+    /// Completes an election that this replica has won. To save round trips, a new leader's first
+    /// requests to its voters are answered locally, from their cached votes (`raft::vote_cache`).
+    /// Waits until openraft has processed those answers, and then closes the cache.
     ///
     /// Returns true if the replica won through early votes and has applied all entries of earlier
     /// terms. On false, a majority must still confirm the leadership before the replica serves.

@@ -60,7 +60,8 @@ struct Heartbeat {
     until: Timestamp,
 }
 
-/// The response to a node heartbeat, with the responding node's own epoch and incarnation.
+/// The response to a node heartbeat, with the responding node's own epoch and its incarnation (an
+/// ID that changes at each restart).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Response {
     epoch: Epoch,
@@ -81,9 +82,9 @@ impl Heartbeats {
         Self { env, transport, timing, replicas, leases, followers, elections }
     }
 
-    /// Polls the replicas once per interval, and whenever `heartbeat_due` is notified. After a
-    /// poll, sends a node heartbeat to each new follower node, or to all follower nodes if
-    /// notified.
+    /// Polls the replicas once per interval, and sends a first node heartbeat to each peer that has
+    /// begun to follow a local leader. Notifying `heartbeat_due` starts a poll early. After such a
+    /// poll, every peer that follows a local leader gets a node heartbeat.
     pub(super) async fn poll_loop(this: Weak<Self>) {
         let mut is_requested = false;
         while let Some(this) = this.upgrade() {
@@ -116,7 +117,8 @@ impl Heartbeats {
         }
     }
 
-    /// Periodically updates the stored upper bound on the lease length, until a write fails.
+    /// Keeps the on-disk upper bound on the length of this node's promises up to date, because the
+    /// lease length changes with the clock uncertainty. Stops if a write fails.
     pub(super) async fn record_loop(this: Weak<Self>, mut record: LeaseRecord) {
         while let Some(this) = this.upgrade()
             && record.adapt(&this.leases).await.is_ok()
@@ -135,8 +137,9 @@ impl Heartbeats {
         let response = self.transport.call(peer, SERVICE, request, self.timing.deadline()).await;
         let response = response.ok().and_then(|response| decode(&response).ok());
         let Some(Response { epoch, incarnation, promised }) = response else { return };
-        // Record the peer's incarnation (which changes at each restart) first, because leaders use
-        // it as soon as the peer counts as alive.
+        // Record the peer's incarnation (an ID that changes at each restart) before marking the
+        // peer reachable. Local leaders then contact the peer at once, and can count its
+        // acknowledgements towards their leases only if they know its incarnation.
         leases.set_incarnation(peer, incarnation);
         leases.detector.on_response(peer, epoch);
         leases.on_reply(peer, own_epoch, incarnation, promised);

@@ -163,8 +163,9 @@ impl Host {
         if self.storage.logs.bounds(group).is_some()
             && self.storage.file_size(StorageFile::Log) > Some(2 * IDLE_BYTES)
         {
-            // The node's log file is large, and this group's share of it is unknown after a
-            // restart. Count the group's log as large enough to be purged soon.
+            // All groups share the node's log file, which has grown large. The per-group byte
+            // counts that trigger purges are lost at a restart. Start this group's count above the
+            // `IDLE_BYTES` threshold, so that its log is purged soon.
             shared.applied.add_log_bytes(IDLE_BYTES + 1);
         }
         let adapter =
@@ -255,9 +256,9 @@ impl Host {
         }
     }
 
-    /// Removes a group's log, but keeps its vote and the position of its last entry. The group's
-    /// data must already be durably removed, or a crash could bring back a replica without the
-    /// entries that it acknowledged.
+    /// Removes a group's log, but keeps the replica's Raft vote and the position of its last entry.
+    /// The caller must first durably remove the group from the data file. Otherwise, after a crash,
+    /// the node could reopen the replica without the log entries that it has acknowledged.
     ///
     /// # Errors
     /// When the log can't be written.

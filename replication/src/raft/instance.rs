@@ -26,11 +26,12 @@ pub(super) struct Instance {
     pub(super) raft: openraft::Raft<RaftTypes, Machine>,
     pub(super) node: NodeId,
     /// How long a leader waits for a majority to confirm that it is still the leader. The duration
-    /// is scaled for openraft's timers, which differ from the node's clock in a simulation
-    /// (`Environment::tokio_millis`).
+    /// is in Tokio's time, which openraft's timers use. In a simulation, that differs from the
+    /// node's time (`Environment::tokio_millis`).
     pub(super) quorum_timeout: Duration,
-    /// If the replica was once removed or [rebuilt](super::rebuild): the last entry that it may
-    /// have acknowledged before then. The replica votes for no candidate whose log ends earlier.
+    /// If a removal or a [rebuild](super::rebuild) once erased the replica's log: the last entry
+    /// that the replica may have acknowledged before then. The replica votes for no candidate whose
+    /// log ends before that entry.
     pub(super) floor: Option<LogId>,
     /// Whether the replica may have been removed by an older version of Meridian, which did not
     /// record `floor`.
@@ -55,7 +56,8 @@ impl Instance {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let vote = metrics.vote;
-        // A restarted leader still has its committed vote, so the vote alone is not enough.
+        // `vote.committed` means that the node named in the vote won its election. The flag
+        // survives a restart but leadership does not, so check the server state too.
         let is_leader = vote.committed && metrics.state == ServerState::Leader;
         (is_leader && node_of(&vote) == self.node).then_some(vote.leader_id)
     }
@@ -117,8 +119,8 @@ impl Instance {
         last.await.map_err(io::Error::other)
     }
 
-    /// Whether the replica may campaign. A replica that was removed or rebuilt must first catch up
-    /// to `floor`, the last entry that it may have acknowledged before.
+    /// Whether the replica may campaign. If a removal or a rebuild erased its log, it must first
+    /// catch up to `floor`, the last entry that it may have acknowledged before the loss.
     pub(super) async fn may_lead(&self) -> bool {
         self.floor.is_none() || self.last_log_id().await.is_ok_and(|last| last >= self.floor)
     }
@@ -140,9 +142,10 @@ impl Instance {
         let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
     }
 
-    /// Ends [openraft's own lease](super::timing::OPENRAFT_LEASE), which would keep this follower
-    /// from campaigning and voting. openraft ends that lease early only for a leadership transfer,
-    /// so this method fakes a transfer to a nonexistent node.
+    /// Lets this follower campaign and vote. openraft forbids both for a
+    /// [fixed period](super::timing::OPENRAFT_LEASE) after each append, which it calls a lease.
+    /// Only a leadership transfer ends that period early, so this method fakes a transfer to a
+    /// nonexistent node.
     pub(super) async fn end_openraft_lease(&self) {
         let request = TransferLeaderRequest::new(self.vote(), NO_NODE, None);
         let _ = self.raft.handle_transfer_leader(request).await;

@@ -81,8 +81,9 @@ impl Promises {
         Self { before_restart: now.latest.plus(length), ..Self::new(length) }
     }
 
-    /// Sets the maximum length of new promises. The maximum on disk (`raft::lease_record`) must
-    /// keep the greater of the old and new lengths until [`Promises::are_within_length`] holds.
+    /// Sets the maximum length of new promises. Existing promises may be longer, so the caller must
+    /// not lower the maximum on disk (`raft::lease_record`) until [`Promises::are_within_length`]
+    /// holds. To raise the length, the caller must raise the maximum on disk first.
     pub fn set_length(&mut self, length: Duration) {
         self.length = length;
     }
@@ -105,8 +106,8 @@ impl Promises {
         epoch: Epoch,
         until: Timestamp,
     ) -> Option<Timestamp> {
-        // Counting from `earliest` keeps the promise within `length` of the true time. A restarted
-        // node relies on that bound.
+        // `earliest` is never after the true time, so the promise ends at most `length` from now.
+        // `after_restart` relies on this to bound the promises that the node has forgotten.
         let until = until.min(now.earliest.plus(self.length));
         let promise = self.to.entry((node, epoch)).or_insert(Made { until, is_withdrawn: false });
         if promise.is_withdrawn {
@@ -209,8 +210,9 @@ impl Binding {
         self.prior.and(PriorLeases::promised(promises.before_restart))
     }
 
-    /// Stops supporting a leader that has given up its lease after assigning timestamps up to `highest`.
-    /// The promises to that leader's node stay in force for other groups.
+    /// Handles the notice that the leader of `term` on `node` has relinquished its lease after
+    /// assigning timestamps up to `highest`. If this voter supports that leader, the support ends.
+    /// The promises to `node` stay in force for other groups.
     pub fn release(&mut self, node: NodeId, term: u64, highest: Timestamp) {
         if self.term == term && self.to.is_some_and(|(to, _)| to == node) {
             self.release_own(highest);
@@ -266,9 +268,9 @@ impl ReceivedPromises {
     /// The end of a lease: the time until which a majority of `voters` has promised support. `None`
     /// without a majority.
     ///
-    /// `acknowledged_in(voter)` returns the incarnation of the voter's node at the time when the voter
-    /// acknowledged this leader. Only a promise from that incarnation counts, because a restarted
-    /// voter has forgotten the leader.
+    /// `acknowledged_in(voter)` returns the incarnation (the run between two restarts) in which the
+    /// voter's node acknowledged this leader. Only a promise from that incarnation counts, because
+    /// a restarted voter has forgotten the leader.
     pub fn lease(
         &self,
         voters: &[NodeId],
@@ -310,9 +312,12 @@ impl Default for Tenure {
 }
 
 impl Tenure {
-    /// Starts serving `term`, unless its lease was already relinquished. Raises the highest
-    /// reserved timestamp to at least `above`, and returns it. The leader must assign only greater
-    /// timestamps. Changes nothing if `term` or a later term has already begun.
+    /// Starts serving as the leader of `term`, unless that term's lease was already relinquished.
+    /// `above` is the highest timestamp that earlier leaders may have assigned. Raises
+    /// `highest_reserved` to at least `above`, and returns the result. The leader must assign only
+    /// greater timestamps.
+    ///
+    /// Changes nothing if `term` or a later term has already begun.
     pub fn begin(&mut self, term: u64, above: Timestamp) -> Timestamp {
         if term > self.term {
             (self.term, self.is_serving) = (term, term > self.relinquished_term);
@@ -321,9 +326,9 @@ impl Tenure {
         self.highest_reserved
     }
 
-    /// Reserves the timestamps up to `at`, under a lease that lasts until `end`. Returns false if
-    /// the replica is not serving `term`, if the lease may have expired, or if `at` is at or after
-    /// `end`.
+    /// Records that the leader may assign timestamps up to `at`, under a lease that lasts until
+    /// `end`. Records nothing and returns false if the replica is not serving `term`, if the lease
+    /// may have expired, or if `at >= end`.
     pub fn reserve(&mut self, now: TtInterval, term: u64, at: Timestamp, end: Timestamp) -> bool {
         let is_valid = self.is_serving && self.term == term && now.latest < end && at < end;
         if is_valid {

@@ -36,7 +36,8 @@ pub(crate) struct LeaseRecord {
 }
 
 impl LeaseRecord {
-    /// Reads the record. `configured` is the lease length without a margin for the clocks.
+    /// Reads the record. `configured` is the lease length in the node's settings, before the margin
+    /// for clock uncertainty is added.
     pub(crate) fn read(storage: &Storage, configured: Duration) -> Self {
         let data = storage.data.clone();
         let (bound, longest) = match data.snapshot().map_err(to_io).and_then(|view| stored(&view)) {

@@ -44,8 +44,9 @@
 //! * openraft has a lease of its own, separate from the TrueTime leader lease. Every append renews
 //!   it. A leader without openraft's lease accepts no proposals, and a follower grants no votes
 //!   while that lease lasts. The lease is [very long](super::timing::OPENRAFT_LEASE) here, so a
-//!   follower that loses its leader ends the lease explicitly. openraft does not restore the lease
-//!   within the same term, so only the rules above protect a returning leader from elections.
+//!   follower that loses its leader ends the lease explicitly. If that leader returns in the same
+//!   term, openraft does not restore the lease. Only the rules above then make the follower refuse
+//!   candidates.
 //! * If a leader's appends are lost but its node's heartbeats arrive, it remains the leader.
 //!   Standard Raft, too, keeps a leader whose heartbeats arrive.
 
@@ -154,8 +155,8 @@ impl Liveness {
                     (peer.doublings, peer.changed) = (peer.doublings - 1, Some(now));
                 }
             }
-            // The peer was falsely suspected, and twice the timeout would have avoided that, so
-            // double it.
+            // The heartbeat missed the timeout, but the unchanged epoch shows that the peer was
+            // only slow. Twice the timeout would have been enough, so double it.
             Some((silence, before)) if before == epoch && silence <= peer.timeout * 2 => {
                 peer.doublings = (peer.doublings + 1).min(MAX_DOUBLINGS);
                 peer.changed = Some(now);
@@ -337,7 +338,8 @@ mod tests {
             liveness.on_heartbeat(at(now), LEADER, 40);
         }
         assert!(timeout(&liveness, now) <= 601);
-        // A long absence or a restart is no false suspicion, so the timeout is not doubled.
+        // After a long absence or a restart, the peer was rightly considered dead, so its timeout
+        // is not doubled.
         for (silence, epoch) in [(5_000, 40), (700, 41)] {
             now += silence;
             liveness.on_heartbeat(at(now), LEADER, epoch);

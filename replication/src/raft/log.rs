@@ -62,8 +62,9 @@ impl GroupLog {
         }
     }
 
-    /// The last entry that the replica may have acknowledged before it was removed or rebuilt. See
-    /// [`rebuild`](super::rebuild).
+    /// If a removal or a [`rebuild`](super::rebuild) once erased this log: the last entry that the
+    /// replica may have acknowledged before then. The replica must not vote for a candidate whose
+    /// log ends before that entry.
     pub(super) fn floor(&self) -> io::Result<Option<LogId>> {
         self.meta(LogMeta::Floor)
     }
@@ -96,9 +97,9 @@ impl GroupLog {
     ///
     /// * Version 7 of the storage format stored the purge point in one write, and removed the
     ///   entries in a second.
-    /// * A snapshot is durable before the log below it is purged. After a crash in between,
-    ///   openraft purges the stale entries only if they have a lower term than the snapshot, which
-    ///   need not hold for uncommitted entries.
+    /// * A follower makes a received snapshot durable, and then purges the entries that it
+    ///   replaces. After a crash in between, openraft finishes the purge only if those entries have
+    ///   a lower term than the snapshot. That is not always true of uncommitted entries.
     pub(super) async fn repair(&mut self, applied: Option<LogId>) -> io::Result<()> {
         let Some((first, last)) = self.store.bounds(self.group) else { return Ok(()) };
         let purged = self.meta::<LogId>(LogMeta::Purged)?.filter(|purged| purged.index >= first);

@@ -247,9 +247,10 @@ impl RaftStateMachine<RaftTypes> for Machine {
         if self.applier.progress().at.is_none() {
             return Ok(None);
         }
-        // Reuse the snapshot of an interrupted transfer if the log still has all later entries, and
-        // none of them is a split or a merge. A new replica must not replay splits or merges,
-        // because they involve other groups.
+        // Reuse the snapshot of an interrupted transfer if the follower can replay all entries
+        // after it. The log must still have those entries, and the tablet's key range must be
+        // unchanged. A changed range means a split or a merge, which a new replica must not replay
+        // because it involves other groups.
         let purged = self.logs.purged(self.applier.group()).unwrap_or(0);
         if let (Some(last), Some(range)) = (self.state.take_interrupted(), self.applier.range()?)
             && last.meta.last_log_id.is_some_and(|at| at.index >= purged)

@@ -97,7 +97,8 @@ pub(super) struct EarlyVote {
 pub(super) enum StreamHeader {
     /// The appends of all groups ([`super::peer_stream`]).
     Appends,
-    /// One group's appends that do not fit into the shared `Appends` stream.
+    /// One group's appends that would exceed the shared `Appends` stream's limit on unacknowledged
+    /// bytes.
     Append { group: TabletId },
     /// A snapshot, identified by `number`. The follower responds with how many chunks of this
     /// snapshot it has kept from an interrupted transfer.

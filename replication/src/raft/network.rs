@@ -65,9 +65,10 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         let term = rpc.vote.leader_id.term;
         let sent = liveness.heartbeat(self.target, term, matched.min(committed));
         let epoch = node_leases.detector.epoch();
-        // Read the follower's incarnation, which changes at each restart, before the call. A
-        // follower that restarts after responding has forgotten this leader, so its new incarnation
-        // must not count towards the leader's lease.
+        // A successful response counts towards this leader's lease only until the follower restarts
+        // and forgets it. The follower's incarnation, an ID that changes at each restart, detects
+        // that. Read it before the call, because a later read could miss a restart just after the
+        // response.
         let incarnation = node_leases.incarnation_of(self.target);
         let response = self.call(Call::Heartbeat { epoch, append: rpc }).await?;
         if matches!(response, AppendEntriesResponse::Success) {
@@ -95,8 +96,9 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         if self.is_for_heartbeats {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        // The pipeline connects only once `input` yields a request. openraft's backoff delays that
-        // input, so connecting earlier would retry an unreachable follower without a pause.
+        // After a failure, openraft backs off by delaying the first request in `input`. The
+        // pipeline therefore waits for that request before it connects. Otherwise it would retry an
+        // unreachable follower without a pause.
         let pipeline = Pipeline::new(self, input);
         let answers = futures::stream::unfold(Some(pipeline), |pipeline| async move {
             let mut pipeline = pipeline?;
@@ -159,7 +161,8 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         let Group { votes, lease, node_leases, .. } = &*self.group;
         let vote_early = req.last_log_id().is_some_and(|last| votes.allows_early_votes(*last));
         let epoch = node_leases.detector.epoch_of(NodeId::new(*req.to_node_id()));
-        // The leader must stop serving before any voter learns of the transfer.
+        // Give up the leader lease before announcing the transfer. A voter that has the
+        // announcement lets the new leader serve without waiting for this lease to expire.
         let highest_reserved = lease.relinquish(req.from_leader().leader_id.term);
         let transfer = Transfer { request: req, vote_early, highest_reserved, epoch };
         self.call(Call::Transfer(transfer)).await

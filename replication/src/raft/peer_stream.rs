@@ -1,9 +1,10 @@
 //! One stream for the appends of all groups that a node sends to a peer.
 //!
-//! Each group has a numbered *channel* in the stream. A sender drains its queue into one message,
-//! so appends that are ready together share a message. Responses are batched in the same way, and
-//! no batch waits for a timer. Channels have no flow control of their own: an append that does not
-//! [fit](Channel::fits) goes on a separate stream for its group, where it delays no other group.
+//! Each group has a numbered *channel* in the stream. A sender puts the appends that are waiting in
+//! its queue into one message. Responses are batched in the same way, and no batch waits for a
+//! timer. Channels have no flow control of their own. Instead, an append that would exceed a
+//! [limit on unacknowledged bytes](Channel::fits) goes on a separate stream for its group, where it
+//! delays no other group.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -226,8 +227,8 @@ impl Channel {
         self.queue(Content::Data(append));
     }
 
-    /// Waits for the response to the oldest unacknowledged append. The result has the same meaning
-    /// as that of [`Incoming::next`].
+    /// Waits for the response to the oldest unacknowledged append. Like [`Incoming::next`], returns
+    /// an error if the stream has failed, and `None` when no more responses can arrive.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, NetError>> {
         let answer = self.answers.recv().await;
         let size = self.unanswered.0.pop_front().unwrap_or(0);

@@ -79,7 +79,7 @@ struct Simulation {
     /// The clocks' uncertainty, in milliseconds.
     epsilon: u64,
     true_time: u64,
-    /// The last term in which a leader has served, and the highest reserved timestamp.
+    /// The term and the timestamp of the last successful `Model::reserve` call by any leader.
     last: (u64, Timestamp),
     acted: u64,
 }
@@ -117,7 +117,8 @@ impl Simulation {
             13 if messages > 0 => drop(model.messages.swap_remove(which % messages)),
             14 => model.heartbeat(one, clock),
             15 if dice % 8 == 0 => model.campaign(one),
-            // A node starts a new liveness epoch, as it does when it closes a leader's replica.
+            // A node gives up all its leader leases by starting a new liveness epoch. A real node
+            // does this when it closes a leader's replica.
             16 if dice % 16 == 1 => model.next_epoch(one),
             16 if dice % 64 == 0 => model.restart(one, clock),
             17 if dice % 16 == 0 && model.members[one].elected => drop(model.relinquish(one)),
@@ -132,7 +133,8 @@ impl Simulation {
     }
 
     fn act(&mut self, one: usize, clock: TtInterval) {
-        // A deposed leader also tries to reserve a timestamp: it may not know of its successor.
+        // Try to use the lease even if node `one` was deposed, because a real leader may not know
+        // that it has a successor.
         let tenure = self.model.members[one].tenure;
         let (term, at) = (tenure.term(), clock.latest.max(tenure.highest_reserved().next()));
         if self.model.reserve(one, clock, at) {

@@ -56,7 +56,8 @@ pub(super) enum Message {
         term: u64,
         taken: Timestamp,
     },
-    /// Raft has refused a vote for which the replica had relinquished its lease.
+    /// A message from replica `at` to itself: Raft has refused a vote request. A leader stops
+    /// serving before Raft handles such a request, and may resume when this message arrives.
     Refused {
         at: usize,
         term: u64,
@@ -226,7 +227,8 @@ impl Model {
         })
     }
 
-    /// Tries to reserve a timestamp in the last term that a node has served.
+    /// Node `one` tries to assign the timestamp `at`, as the leader of the last term that it
+    /// served. Returns whether its lease allows that.
     pub(super) fn reserve(&mut self, one: usize, clock: TtInterval, at: Timestamp) -> bool {
         let end = self.lease(one);
         let tenure = &mut self.members[one].tenure;

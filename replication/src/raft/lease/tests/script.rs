@@ -112,7 +112,7 @@ impl Script {
         lines.collect()
     }
 
-    /// The reason why a node cannot reserve a timestamp.
+    /// The reason why node `one` may not assign a timestamp as the leader.
     fn why_not(&self, one: usize) -> String {
         match self.model.lease(one) {
             _ if !self.model.members[one].tenure.is_serving => "it is not serving".to_owned(),
@@ -169,7 +169,8 @@ impl Runner for Script {
                     voted
                 }
             }
-            // Reserves the timestamp `at`, or by default the current time.
+            // The node tries to assign a timestamp under its lease: `at`, or by default the current
+            // time.
             "reserve" => {
                 let one = node(args.next_pos())?;
                 let asked = args.take_key("at").map(str::parse).transpose()?.map(at);
