@@ -36,7 +36,8 @@ enum Event {
     /// The follower's node does not answer heartbeats.
     Silence(RpcError),
     Request(Request),
-    /// No append has replaced the delayed commit notice in time, so the notice must be sent.
+    /// A commit notice was delayed in case an append would carry the commit index instead. None
+    /// came in time, so the notice must be sent.
     NoticeDue,
     End,
 }
@@ -92,7 +93,8 @@ where
     }
 
     /// Sends requests until the next response arrives, and returns that response. Returns `None`
-    /// once the input has ended and nothing is left to send or receive.
+    /// once openraft's stream of requests (`input`) has ended and nothing is left to send or
+    /// receive.
     pub(super) async fn next(&mut self) -> Option<Answer> {
         if self.in_flight == 0
             && let Some(message) = self.overflow.take()
@@ -172,9 +174,9 @@ where
         Some(request)
     }
 
-    /// Returns the last entry of `request` that the follower already has, according to the
-    /// follower's [cached vote](super::vote_cache). The caller then acknowledges that entry
-    /// locally. `None` means that the request must go to the follower.
+    /// Returns the last entry of `request` that the follower already had when it voted for this
+    /// leader (see [`vote_cache`](super::vote_cache)). The caller then acknowledges that entry to
+    /// openraft without sending the request. `None` means that the request must be sent.
     fn matched(&self, request: &Request) -> Option<LogId> {
         let Connection { group, target, .. } = self.connection;
         let last = request.entries.last()?.log_id;

@@ -12,9 +12,9 @@
 //! Both come from the node's own log if the log is intact. Otherwise they are derived from the
 //! state of *all* other nodes:
 //!
-//! * The term is their highest term plus one. Unlike in standard Raft, a voter can be one term
-//!   ahead of its candidate: in a leadership transfer, it may vote before the target campaigns (see
-//!   *early votes* in `raft::handover`).
+//! * The term is their highest term plus one. This node may have voted in a term that no other node
+//!   has seen: in a leadership transfer, a voter may vote for the target before the target starts
+//!   the new term (see *early votes* in `raft::handover`).
 //! * The floor is their latest entry, because an entry that this node helped to commit is also on
 //!   another node.
 //!
@@ -51,7 +51,8 @@ pub struct GroupSummary {
 pub struct RaftSummary {
     /// Every group in the node's log store, including groups that the node has left.
     pub groups: BTreeMap<TabletId, GroupSummary>,
-    /// The longest time for which the node may have promised to support a leader's lease.
+    /// The maximum length of the node's lease promises. In such a promise, a voter tells its leader
+    /// that it will support no other leader for that long.
     pub lease: Duration,
 }
 
@@ -98,7 +99,8 @@ impl RaftSummary {
     pub fn initial_contents(&self, node: NodeId) -> io::Result<InitialContents> {
         let mut contents = InitialContents::default();
         for (group, summary) in &self.groups {
-            // Count the last entry's term too, because no vote may have been stored for that term.
+            // The node has also seen the term of its last entry, which can be higher than the term
+            // of its stored vote.
             let term = summary.term.max(summary.acknowledged.map_or(0, |at| at.term));
             contents.metadata.push((*group, LogMeta::Vote, encode(&Vote::new(term, node.get()))?));
             if let Some(floor) = summary.acknowledged {

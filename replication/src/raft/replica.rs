@@ -1,4 +1,8 @@
 //! The public interface of a replica: proposals, leadership, leases and membership changes.
+//!
+//! To assign timestamps, a leader needs a *leader lease* (`raft::lease`) from a majority. A
+//! voter *supports* the lease by *promising* to support no other leader for some time. The leader
+//! *reserves* a timestamp by checking that the lease covers it and recording it as used.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -212,9 +216,9 @@ impl Replica {
         let Some(term) = self.leader_term() else {
             return Err(ConfirmError::NotLeader { leader: self.probable_leader() });
         };
-        // A new leader answers openraft's first requests locally, from the votes that elected it
-        // (see `vote_cache`). Discard those votes first. They must not confirm leadership, because
-        // the voters may follow another leader by now.
+        // To save round trips, a new leader treats the votes that elected it as responses to its
+        // first heartbeats (see `vote_cache`). Stop that before confirming leadership, because the
+        // voters may follow another leader by now.
         if !self.group.votes.is_closed(term) {
             let finished = self.handover.finish_election(term).await;
             finished.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
@@ -406,7 +410,8 @@ impl Replica {
     #[must_use]
     pub fn joint_target(&self) -> Option<Vec<NodeId>> {
         let [_, mut voters] = <[_; 2]>::try_from(self.instance.voters()).ok()?;
-        // The leader stays a voter until another replica leads.
+        // This node is the leader. Even if the change was meant to remove it, it stays a voter
+        // until another replica leads.
         if !voters.contains(&self.instance.node) {
             voters.push(self.instance.node);
         }
@@ -414,9 +419,9 @@ impl Replica {
     }
 
     /// Whether this replica leads and `member` is a good target for a leadership transfer. `member`
-    /// must follow this leader, and must not have to wait for its earlier lease promises to expire.
-    /// Its node must also have been reachable for several election timeouts, because a node that
-    /// has just recovered may be overloaded.
+    /// must follow this leader, and be able to serve without first waiting for lease promises that
+    /// it made earlier to expire. Its node must also have been reachable for several election
+    /// timeouts, because a node that has just recovered may be overloaded.
     #[must_use]
     pub fn is_stable(&self, member: NodeId) -> bool {
         let NodeLeases { detector, uncertainty, .. } = &*self.group.node_leases;
@@ -473,10 +478,12 @@ impl Replica {
         });
     }
 
-    /// Gives up the leader lease of a replica that stops while its node keeps running. The node's
-    /// heartbeats continue, so it changes the liveness epoch that they carry, which makes the
-    /// followers campaign (see `raft::liveness`). That interrupts the leases of all leaders on this
-    /// node, so it is skipped if the whole group is being removed (`group_is_over`).
+    /// Gives up the leader lease of a replica that stops while its node keeps running.
+    ///
+    /// Followers consider a leader alive while its node's heartbeats carry the same number, the
+    /// liveness epoch (see `raft::liveness`). To make them campaign, this method changes the epoch.
+    /// A new epoch briefly interrupts the leases of all leaders on this node, so the epoch is left
+    /// alone if the whole group is being removed (`group_is_over`).
     pub(super) fn retire(&self, group_is_over: bool) {
         let Some(term) = self.leader_term() else { return };
         self.group.lease.relinquish(term);

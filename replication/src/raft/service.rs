@@ -42,8 +42,9 @@ pub(super) struct RaftService {
     append_budget: Arc<Semaphore>,
 }
 
-/// The limit, across all groups, on the bytes of appends that are received but not yet durable.
-/// Only appends on a group's own stream count, which is the route that large appends take.
+/// The limit, across all groups, on the bytes of appends that are received but not yet durable. It
+/// applies only to streams that serve a single group. A leader opens such a stream for appends that
+/// do not fit into the stream that all groups share.
 const APPEND_BUDGET: u32 = 16 << 20;
 
 /// For each group, the id and the received chunks of an interrupted snapshot transfer.
@@ -129,8 +130,9 @@ impl Service for RaftService {
             StreamHeader::Snapshot { group, vote, meta, number } => {
                 let replica = self.replica(group)?;
                 let image = self.receive(&replica, number, incoming, &outgoing).await?;
-                // Claim the snapshot's key range again, because a lagging replica of another tablet
-                // may have taken it over during the transfer.
+                // Only one replica on this node may own a key range. `receive` claimed the
+                // snapshot's range at the first chunk. Claim it again, because a lagging replica of
+                // another tablet may have taken it over during the transfer.
                 replica
                     .group
                     .machine
@@ -144,9 +146,9 @@ impl Service for RaftService {
     }
 }
 
-/// Passes a group heartbeat (an empty append with the liveness epoch of the leader's node) to Raft.
-/// Unless the heartbeat is stale, this replica then treats the leader as alive and supports the
-/// leader's lease.
+/// Passes a leader's heartbeat, an empty append, to Raft. Unless the heartbeat is stale, this
+/// replica then treats the leader as alive and supports the leader's lease. Both apply only to
+/// `epoch`, a number that the leader's node changes when it restarts or gives up all its leases.
 pub(super) async fn on_group_heartbeat(
     replica: &Replica,
     epoch: Epoch,
@@ -210,8 +212,8 @@ impl RaftService {
         outgoing: &Outgoing,
     ) -> Result<Image, ServiceError> {
         let group = replica.group();
-        // The chunks are cloned, because an abandoned attempt may run concurrently with the current
-        // one.
+        // Resume from the chunks that an interrupted transfer of this snapshot saved. Clone them,
+        // because an attempt that the leader has abandoned may still run alongside this one.
         let partial = lock(&self.partial).get(&group).filter(|(of, _)| *of == number).cloned();
         let mut chunks = partial.map_or_else(|| self.empty_spool.clone(), |(_, chunks)| chunks);
         if chunks.count() > 0 {

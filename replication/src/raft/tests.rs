@@ -115,8 +115,8 @@ fn a_transfer_to_a_learner_is_refused_or_undone() {
         leader.transfer_leader(learner).await;
         write(leader, 1).await;
 
-        // Start the transfer directly in openraft, as if the target had become a learner just after
-        // it was checked.
+        // Bypass the check in `Replica::transfer_leader` that the target is a voter. This simulates
+        // a target that becomes a learner just after that check.
         leader.group.lease.start_transfer(leader.leader_term().unwrap(), learner);
         leader.instance.raft.trigger().transfer_leader(learner.get()).await.unwrap();
         world.node(0).sleep(SETTLE).await;
@@ -154,8 +154,8 @@ fn a_heartbeat_just_before_a_vote_cannot_extend_the_old_lease() {
         let (replica, old_leader, candidate) = (&nodes[1].1, NodeId::new(1), NodeId::new(3));
         let (vote, last) = (replica.instance.vote(), replica.instance.last_log_id().await.unwrap());
         let term = vote.leader_id.term;
-        // Use a new liveness epoch, in which the replica does not support the old leader's lease
-        // yet. The heartbeat then tries to start that support.
+        // A replica supports a leader's lease for one liveness epoch of the leader's node. Name a
+        // new epoch, so that the heartbeat starts new support, which races with the vote below.
         let epoch = nodes[0].1.group.node_leases.detector.epoch() + 1;
         let heartbeat =
             AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };

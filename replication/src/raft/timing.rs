@@ -6,9 +6,10 @@ use meridian_truetime::Environment;
 use openraft::{Config, SnapshotPolicy};
 
 /// The length of openraft's internal lease, without which openraft refuses a leader's proposals. It
-/// is separate from the leader lease of `raft::lease`. It can be this long because `raft::liveness`
-/// detects a lost majority much sooner. A long lease is renewed rarely, which matters because
-/// openraft's memory use grows with each renewal.
+/// is separate from the leader lease of `raft::lease`. Its purpose is to stop a leader that has
+/// lost its majority. Here `raft::liveness` does that much sooner, so the lease can be this long. A
+/// long lease is renewed rarely, which matters because openraft's memory use grows with each
+/// renewal.
 pub(crate) const OPENRAFT_LEASE: Duration = Duration::from_hours(24);
 
 /// The minimum length of a leader lease. Long round trips or a large clock uncertainty make the

@@ -12,8 +12,8 @@
 //!
 //! A cached vote must not confirm leadership for a read, because the voter may follow another
 //! leader by then. The leader therefore [closes](VoteCache::close) the cache before it serves.
-//! openraft counts a response as of the time when the request was sent, so responses that came from
-//! the cache cannot confirm a later read.
+//! Responses that the cache has already given are harmless: openraft confirms a read only with
+//! responses to requests that were sent after the read began.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -154,8 +154,9 @@ impl VoteCache {
         self.target_index.store(index, Ordering::Relaxed);
     }
 
-    /// Whether the target of a transfer has the log up to `last`. Only then may voters vote early,
-    /// because the old leader stops replicating as soon as it sees the next term.
+    /// Whether the target of a leadership transfer has the log up to `last`. Only then may voters
+    /// vote early. An early vote starts the next term, and once the old leader sees that term, it
+    /// stops sending the entries that the target lacks.
     pub(super) fn allows_early_votes(&self, last: LogId) -> bool {
         last.index <= self.target_index.load(Ordering::Relaxed)
     }
