@@ -93,8 +93,8 @@ impl WriteBuffer {
         self.size
     }
 
-    /// The memory use in bytes. After a spill it includes the undo log, which always stays in
-    /// memory.
+    /// The approximate bytes of the changes in memory. Once the buffer has spilled, the result also
+    /// counts the undo log, which cannot be spilled.
     pub(crate) fn memory(&self) -> usize {
         self.size + if self.spilled.is_some() { self.undo_size } else { 0 }
     }

@@ -22,9 +22,11 @@ pub enum CommitProtocol {
 }
 
 impl CommitProtocol {
-    /// A timestamp above all commits that were acknowledged before `now`. Under [`Self::TwoPhase`],
-    /// that holds only if the clocks agree. With sequencers, it holds only if their epochs have not
-    /// run ahead of the clock.
+    /// A timestamp above all commits that were acknowledged before `now`.
+    ///
+    /// Under [`Self::TwoPhase`], that holds only if the nodes' clocks agree. Under Calvin, commit
+    /// timestamps come from the sequencers' epochs, so it holds only if the epochs have not run
+    /// ahead of the clock.
     #[must_use]
     pub fn present(self, now: TtInterval) -> Timestamp {
         match self {
@@ -69,14 +71,14 @@ pub enum CommitPath {
     OneEntry,
     /// Two-phase commit.
     TwoPhase,
-    /// A sequencer gave the transaction a position in the global order, and the replicas executed
-    /// it there.
+    /// Calvin: a sequencer gave the transaction a position in the global order, and the replicas
+    /// executed it in that order.
     #[default]
     Sequenced,
 }
 
 impl CommitPath {
-    /// The name in `meridian.last_commit`.
+    /// The path's name, as SQL clients see it in `meridian.last_commit`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -94,21 +96,22 @@ impl CommitPath {
 pub struct Phases {
     /// Waiting for locks in the coordinator's tablet.
     pub locks: Duration,
-    /// Waiting for the participants' votes, including their lock waits. For a transaction without
-    /// writes, this is the gateway's check that its locks were still held.
+    /// Waiting for the participants' 2PC votes, including their lock waits. For a transaction
+    /// without writes: the time that the gateway takes to check that the reads are still valid.
     pub prepare: Duration,
     /// Replicating and applying the commit's log entry, plus the leader's other work.
     pub replicate: Duration,
     /// The rest of the commit wait after replication, and the wait for earlier commits to become
     /// visible.
     pub wait: Duration,
-    /// With sequencers: waiting for the end of the transaction's epoch.
+    /// Calvin only: waiting for the end of the transaction's epoch.
     pub epoch: Duration,
-    /// With sequencers: waiting for earlier transactions to release their locks and finish.
+    /// Calvin only: waiting for earlier transactions to release their locks and finish.
     pub schedule: Duration,
-    /// With sequencers: waiting, with the locks held, for the votes and rows of other partitions.
+    /// Calvin only: waiting, with the locks held, for other partitions to validate their share of
+    /// the transaction or to send rows.
     pub remote: Duration,
-    /// With sequencers: the remaining time with the locks held.
+    /// Calvin only: the time with the locks held, excluding `remote`.
     pub execute: Duration,
 }
 
@@ -133,9 +136,9 @@ pub struct CommitReport {
     /// The uncertainty (ε) of the leader's clock when the leader chose the commit timestamp. `None`
     /// if no leader chose a timestamp, or if the leader's response was lost.
     pub epsilon: Option<Duration>,
-    /// The number of tablets that took part, or with sequencers the number of partitions.
+    /// The number of tablets that took part, or under Calvin the number of partitions.
     pub participants: usize,
-    /// With sequencers: the time from the transaction's start to its commit request, in which the
+    /// Calvin only: the time from the transaction's start to its commit request, in which the
     /// gateway determined its read and write sets. [`CommitReport::took`] does not include it.
     pub reconnaissance: Duration,
     /// The total lock wait since the transaction began, including that of the commit. Concurrent
@@ -166,8 +169,8 @@ pub(crate) struct Committed {
     /// How long all participants together have waited for locks.
     pub(crate) lock_wait: Duration,
     pub(crate) phases: Phases,
-    /// The number of other tablets whose writes were in the coordinator's log entry (one-entry
-    /// commit).
+    /// The number of participant tablets whose writes the coordinator included in its own log
+    /// entry. That is possible when the same node leads them and the coordinator's tablet.
     pub(crate) carried: usize,
     /// When the leader sent this response, by the leader's clock.
     pub(crate) answered: Timestamp,

@@ -202,7 +202,8 @@ pub struct TxnLock {
     pub(crate) held: Option<LockEpoch>,
     /// How long the read may wait for locks.
     pub(crate) wait: Duration,
-    /// The transaction's snapshot timestamp, if the engine validates reads instead of locking.
+    /// Calvin only: the timestamp at which the transaction reads. Such a read takes no locks, and
+    /// is validated at commit instead.
     pub snapshot: Option<Timestamp>,
 }
 
@@ -215,7 +216,8 @@ pub(crate) type Grant = (Timestamp, Option<LockEpoch>, Duration);
 pub struct TabletRead {
     /// The read timestamp. The reader must ignore newer versions.
     pub at: Timestamp,
-    /// The transaction's lock epoch, if the read took locks.
+    /// If the read took locks: their fencing token. Later requests of the transaction pass it to
+    /// the tablet, and fail if the locks were lost.
     pub hold: Option<LockEpoch>,
     /// How long the read waited for locks.
     pub lock_wait: Duration,
@@ -234,8 +236,9 @@ impl TabletRead {
 /// ahead, or if a new leader assigns timestamps above the end of the previous leader's lease.
 pub const SOON: Duration = Duration::from_secs(3);
 
-/// A view of a global table's tablet, from a replica that holds a *read lease*. The tablet is not
-/// written during a read lease, so the replica can serve current reads without locks.
+/// A view of a tablet from a replica that holds a *read lease*: a period in which the tablet is not
+/// written, so that the replica can serve current reads without locks. Only tables that are
+/// declared global use read leases.
 #[derive(Debug)]
 pub struct LeasedRead {
     /// The view.

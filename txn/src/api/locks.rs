@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct LockEpoch(pub(crate) u64);
 
 impl LockEpoch {
-    /// The placeholder used by an engine that validates reads instead of locking.
+    /// The placeholder that Calvin's reads return, because they take no locks.
     pub(crate) const NONE: Self = Self(0);
 }
 

@@ -1,4 +1,7 @@
-//! The callback with which an engine re-executes a stored procedure.
+//! The callback with which Calvin re-executes a stored procedure.
+//!
+//! A procedure call first runs at its gateway. If the rows that it read have changed by its turn in
+//! the global order, the nodes run it again instead of aborting it.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -25,9 +28,10 @@ pub struct Computed {
 /// Re-executes stored procedures. Every node runs them independently.
 #[async_trait]
 pub trait Procedures: Debug + Send + Sync {
-    /// Runs a call that was passed to [`Transaction::repeats`](crate::Transaction::repeats), with
-    /// all reads at `at` ([`Node::begin_at`](crate::Node::begin_at)). The result must depend only
-    /// on `call` and `at`. Returns `None` if the procedure cannot be run deterministically.
+    /// Runs `call`, the encoded procedure call that the gateway recorded with
+    /// [`Transaction::repeats`](crate::Transaction::repeats). All reads use the timestamp `at` (see
+    /// [`Node::begin_at`](crate::Node::begin_at)). The result must depend only on `call` and `at`.
+    /// Returns `None` if the procedure cannot be run deterministically.
     ///
     /// # Errors
     /// [`crate::TxnError::TooOld`] if the versions that it needs were garbage collected.

@@ -1,4 +1,5 @@
-//! Bounds the memory for input that is logged but not executed.
+//! Bounds the memory for *inputs* (transactions and maintenance tasks) that a sequencer has logged
+//! but this node has not executed yet.
 //!
 //! Every epoch with input is also stored in the node's data file. When execution lags, further
 //! epochs wait there instead of in memory, and the executor reads them when their turn comes.
@@ -9,8 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::input::Input;
 
-/// The size of each memory budget. Every sequencer has one budget for its input that awaits
-/// execution. One more budget covers all input that is being executed.
+/// The limit in bytes on each sequencer's inputs that wait in memory for execution. The same limit
+/// applies separately to the total of all inputs that are being executed.
 pub(super) const MAX_BYTES: usize = 8 << 20;
 
 /// The input of one sequencer in one epoch.
@@ -41,8 +42,9 @@ impl Backlog {
         Self(Arc::new(Semaphore::new(MAX_BYTES)))
     }
 
-    /// Keeps a logged epoch's inputs in memory if the budget allows, and otherwise refers to the
-    /// data file. `None` if there are no inputs.
+    /// Keeps a logged epoch's inputs in memory if the budget allows. Otherwise drops them and
+    /// returns `Stored`, so that the executor reads them from the data file. `None` if there are no
+    /// inputs.
     pub(super) fn admit(&self, inputs: Vec<Input>, bytes: usize) -> Option<EpochInput> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         (!inputs.is_empty()).then(|| match Arc::clone(&self.0).try_acquire_many_owned(bytes) {

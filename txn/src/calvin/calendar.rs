@@ -1,4 +1,5 @@
-//! Maps positions in the global order to timestamps.
+//! Maps positions in Calvin's global order to timestamps. Each position holds one *input*: a
+//! transaction or a maintenance task.
 //!
 //! An epoch is identified by its start time, which is a multiple of the epoch length. Its
 //! timestamps are divided evenly among the sequencers, and each sequencer's inputs take consecutive

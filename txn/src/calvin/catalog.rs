@@ -1,11 +1,11 @@
-//! The [catalog version](CatalogVersion) under Calvin, where a gateway needs no catalog lease to
-//! use its cached catalog.
+//! The [catalog version](CatalogVersion) under Calvin, which keeps a transaction from committing
+//! with an outdated cached catalog. Unlike in the Spanner engine, gateways need no lease for that.
 //!
-//! Each input names the catalog version that it was planned under. Every node rejects the input if
-//! that version is outdated, just as a table's [schema fence](crate::tablets::fences) rejects an
-//! outdated schema version. The gateway then revalidates its catalog lookups and submits the input
-//! again. Putting the row that stores the catalog version into the read set instead would make
-//! every partition take part in every transaction.
+//! Each transaction names the catalog version that it was planned under. Every node rejects the
+//! transaction if that version is outdated, using the same [check](crate::tablets::fences) as for a
+//! table's schema version. The gateway then revalidates its catalog lookups and submits the
+//! transaction again. The row that stores the catalog version is kept out of the read set, because
+//! every partition would otherwise take part in every transaction.
 //!
 //! A running transaction uses the catalog as of the last change that its own node has executed. A
 //! catalog change therefore returns only when all reachable nodes have executed it, so that the
@@ -27,7 +27,7 @@ use crate::sync::lock;
 
 /// How long a node trusts its cached privileges after its last contact with all sequencers. This
 /// limits how long a node that is cut off from the others still allows reads after a REVOKE.
-/// Commits are validated regardless.
+/// Commits need no such limit, because each is checked against the current catalog version.
 const PRIVILEGES_LAST: Duration = Duration::from_secs(1);
 
 pub(super) struct FencedCatalog(pub(super) Arc<Calvin>);

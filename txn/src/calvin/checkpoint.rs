@@ -1,5 +1,6 @@
 //! Checkpoints: a node that cannot replay the input log copies the rows of another node of its
-//! partition.
+//! partition. An *input* is a transaction or maintenance task in Calvin's global order. The nodes
+//! of a *partition* all store the same share of the rows.
 //!
 //! A node needs a checkpoint if it is new, has discarded damaged files, or was down until its peers
 //! truncated their logs. The node abandons the inputs in progress, and continues from the peer's
@@ -179,8 +180,9 @@ async fn replace_rows(
     intake.finish().map_err(failed)
 }
 
-/// Fetches the rows that the tablet change at `at` moves into this partition. Fails with
-/// [`TxnError::TooOld`] if this node lags so far that their old partition has deleted them.
+/// Fetches the rows that move into this node's partition when the input at `at` changes the tablet
+/// boundaries to `after`. Fails with [`TxnError::TooOld`] if this node lags so far that their old
+/// partition has deleted them.
 pub(super) async fn fetch_moved(calvin: &Calvin, after: &Boundaries, at: Timestamp) -> Result<()> {
     let before = calvin.tablets();
     for (range, _) in after.all().filter(|(_, tablet)| calvin.partitions.has(*tablet)) {
@@ -223,8 +225,9 @@ async fn fetch_from(
 
 /// Deletes the rows that have moved to other partitions.
 pub(super) fn clear_moved(calvin: &Calvin) -> Result<()> {
-    // Drop the old tablet boundaries from the history before deleting the rows. A reader compares
-    // the history before and after taking a snapshot, and so notices the deletion.
+    // The history of tablet boundaries tells readers which rows this node still has, so drop the
+    // old boundaries before deleting the rows. A concurrent reader compares the history before and
+    // after taking a snapshot, and so notices the deletion.
     let history = calvin.history().present();
     let (tablets, since) = (history.last(), history.since());
     calvin.set_history(history);

@@ -1,6 +1,6 @@
-//! Asks sequencers to *close* epochs, that is, to log that they will add no more input to them.
-//! Execution cannot pass an epoch until every sequencer has closed it, and an idle sequencer closes
-//! epochs only on request.
+//! Asks sequencers to *close* epochs, that is, to log that they will add no more *inputs*
+//! (transactions and maintenance tasks) to them. Execution cannot pass an epoch until every
+//! sequencer has closed it, and an idle sequencer closes epochs only on request.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -103,9 +103,9 @@ pub(super) fn closed_after(
 pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration) -> Result<()> {
     let calvin = node.calvin();
     let (mut since, mut large_steps) = (node.env().moment(), calvin.progress().large_steps);
-    // Another node's fast clock may have put the epochs ahead of the local clock. So `due`
-    // estimates when `at` is reached by treating the newest epoch as the present. The loop uses
-    // `due` or the local clock, whichever gives the shorter wait.
+    // The loop asks to close the epoch of `at` only once that time has come, by the local clock or
+    // by `due`, whichever is first. `due` is when `at` comes if the newest closed epoch is taken as
+    // the present. It helps when another node's fast clock has put the epochs ahead of ours.
     let due = since.plus(at.since(calvin.newest_epoch()));
     while calvin.visible() < at {
         calvin.check()?;

@@ -1,5 +1,5 @@
-//! Implements the traits through which the gateway uses this engine: reads, concurrency control,
-//! commit and maintenance. [`super::layout`] implements splits, merges and moves of tablets.
+//! Implements the traits through which the gateway uses Calvin: reads, concurrency control, commit
+//! and maintenance. [`super::layout`] implements splits, merges and moves of tablets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +31,9 @@ impl Reads for SnapshotReads {
             return Route::Copies(self.0.partitions.holders(tablet));
         };
         let mut group = sequencer.wanted();
-        // After recovery from a lost quorum, the leader may be a node that the membership does not
-        // list as a voter. Add it, so that requests can reach it.
+        // `group` lists the voters that this sequencer's Raft group is meant to have. After
+        // recovery from a lost quorum, the actual leader may not be among them. Add it, so that
+        // requests can reach it.
         let unlisted = sequencer.replica.leader().filter(|leader| !group.voters.contains(leader));
         group.voters.extend(unlisted);
         Route::Group(Box::new(group))
@@ -151,8 +152,7 @@ impl AtomicCommit for SequencedCommit {
     }
 
     async fn cancel(&self, txn: &Transaction) -> bool {
-        // Cancelling succeeds only until the transaction is sent to a sequencer, because an input
-        // cannot be withdrawn.
+        // A transaction cannot be withdrawn once it has been sent to a sequencer.
         txn.state().commit_sent_to.is_none()
     }
 

@@ -1,5 +1,6 @@
 //! Decides when a sequencer closes its epochs, and which inputs they contain: a pure state machine.
-//! To *close* an epoch is to log it with its inputs, after which it can get no more.
+//! An *input* is a transaction or a maintenance task. To *close* an epoch is to log it with its
+//! inputs, after which it can get no more.
 //!
 //! An idle cluster closes no epochs. When one sequencer gets input, the others are asked to close
 //! that epoch too ([`Epochs::close_through`]). For a while after the last input in any region, each
@@ -8,8 +9,8 @@
 //! A sequencer picks the next epoch by its clock, but must pick one after the last logged epoch,
 //! even if its clock is behind. Sequencers with different clocks can therefore each begin a new
 //! epoch within one epoch length, so that epochs advance faster than real time. A sequencer slows
-//! down when the epochs are more than `MAX_LEAD` ahead of its clock. Otherwise inputs would be
-//! logged after their expiry epochs, and have no effect.
+//! down when the epochs are more than `MAX_LEAD` ahead of its clock. Otherwise inputs would expire:
+//! each names the last epoch in which it may be logged, and has no effect in a later one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -78,9 +79,9 @@ impl<I> Epochs<I> {
         }
         let ticks = !self.waiting.is_empty() || now < self.ticks_until;
         let mut due = self.calendar.next(self.calendar.epoch_of(now));
-        // If the last closed epoch is far ahead of the clock, wait a whole epoch length after the
-        // time at which it was closed (`closed_at`). Do not wait if that time lies in the future,
-        // which means that the clock has been set back.
+        // Slow down if the epochs are far ahead of the clock: leave a whole epoch length between
+        // the last close and the next. The second condition avoids a long wait after the clock has
+        // been set back, which leaves `closed_at` in the future.
         if self.closed > now.plus(MAX_LEAD) && self.closed_at <= due {
             due = due.max(self.closed_at.plus(self.calendar.length()));
         }
