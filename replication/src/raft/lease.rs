@@ -10,8 +10,9 @@
 //! * Nodes make promises to each other for all their groups at once, as CockroachDB's stores do. A
 //!   promise is for one *epoch* of the receiving node: a number that changes when that node
 //!   restarts or gives up all its leases (`raft::liveness`). The promise counts in each group where
-//!   the promising node's voter *supports* a leader on the receiving node. A voter starts to support
-//!   a leader by acknowledging its *group heartbeat*, an empty append that names the epoch.
+//!   the promising node's voter *supports* a leader on the receiving node. A voter starts to
+//!   support a leader by acknowledging its *group heartbeat*, an empty append that names the
+//!   epoch.
 //! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends,
 //!   and the new leader waits until then. An election can therefore finish before the old lease
 //!   does.
