@@ -35,6 +35,17 @@
 //! | view | a consistent snapshot of a node's storage |
 //! | lock epoch | a token that changes when a transaction loses its locks in a tablet; unrelated to a sequencer's epochs, and to a node's liveness epoch in Raft |
 //! | pinned | of locks: their transaction is committing and cannot be wounded. Of a tablet: exempt from balancing. Of a catalog lease: in use by a commit in flight, whose `Pin` keeps the gateway from returning the lease early |
+//! | input | in Calvin, one element of the global order: a transaction or a maintenance task |
+//! | partition | in Calvin, a share of the tablets; each node stores one partition |
+//! | re-execution | Calvin runs a stored procedure call again because its reads have changed |
+//! | staged writes | writes too large for one log entry, sent in chunks before the prepare phase |
+//! | anchor | a written key; the tablet that contains it coordinates the two-phase commit |
+//! | vote (Raft) | a replica's support for a candidate in an election |
+//! | vote (two-phase commit) | a participant's answer to a prepare request |
+//! | vote (Calvin) | a partition's result of validating its share of a transaction |
+//! | reserve a timestamp | cover it with the leader lease, so that later leaders start above it |
+//! | reserve a range (Calvin) | delay other writers of the range while a transaction scans it |
+//! | reserve a range (replicas) | claim it on a node for a new replica or an incoming snapshot |
 //! | mutant | a deliberate fault that tests the simulator; `mutants::is` is false in normal builds |
 
 mod api;

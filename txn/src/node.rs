@@ -21,8 +21,8 @@ use crate::tablets::membership::{Contact, Membership, NodeRecord};
 use crate::tablets::placement::{default_placement, unchecked_placement};
 use crate::{operation, rebuild, spanner};
 
-/// The services that a node needs in order to start, and that therefore bypass the [`Admission`]
-/// check, by which a node decides whether it is safe to talk to a peer.
+/// The network services that a node needs in order to start. They bypass the [`Admission`] check,
+/// which blocks other traffic with a peer until that peer is found safe to talk to.
 const BEFORE_ADMISSION: &[&str] = &[clock_monitor::SERVICE, operation::SERVICE, rebuild::SERVICE];
 
 /// The configuration and resources of a node.
@@ -31,7 +31,8 @@ pub struct NodeOptions {
     /// The node's id.
     pub id: NodeId,
     /// All nodes of the cluster including this one, in the same order on every node. The system
-    /// tablet starts on the first of them. A replicated [`Membership`] overrides this list.
+    /// tablet starts on the first of them. Once the cluster has stored a [`Membership`] in the
+    /// system tablet, that overrides this list.
     pub members: Vec<Member>,
     /// Timers, tasks and randomness.
     pub env: Env,
@@ -55,7 +56,7 @@ pub struct NodeOptions {
     /// nodes should have the same value.
     pub retention: Duration,
     /// The most bytes that a transaction sends to a tablet in one request, usually
-    /// [`CHUNK_BYTES`](crate::CHUNK_BYTES). Larger writes are staged in chunks.
+    /// [`CHUNK_BYTES`](crate::CHUNK_BYTES). Larger writes are sent in several chunks.
     pub piece: usize,
     /// If set, the node runs [`CommitProtocol::Calvin`](crate::CommitProtocol::Calvin). The value
     /// must be the same on all nodes, and cannot change.
@@ -72,11 +73,12 @@ pub struct MembershipOptions {
     pub known: Option<Membership>,
     /// How to reach the nodes of [`NodeOptions::members`].
     pub contacts: BTreeMap<NodeId, Contact>,
-    /// The round-trip time from this node to each region, used for nodes that join later.
+    /// The round-trip time from this node to each region. It serves as the distance to a node that
+    /// joins later, and so is not in `NodeOptions::members`.
     pub distances: BTreeMap<String, Duration>,
     /// The sequencers of a new Calvin cluster; see [`Node::start_with_sequencers`].
     pub sequencers: Option<calvin::Sequencers>,
-    /// Automatic repair and balancing.
+    /// Whether and when replicas move automatically, off unresponsive nodes or for balance.
     pub policy: Policy,
     /// The checks that nodes apply before they accept a peer. They must be enabled on all nodes or
     /// on none.

@@ -15,7 +15,8 @@
 //!
 //! * A node that has the only copy of anything is never rebuilt.
 //! * If the Raft log cannot be read or is *outdated* (it has gone back in time, as when an old copy
-//!   of the data folder is restored), every other node of the cluster must answer.
+//!   of the data folder is restored), the log counts as *lost*. The node is then rebuilt only if
+//!   every other node of the cluster answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -45,7 +46,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a damaged node asks its peers whether they can restore its data.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// For how long a node counts as intact after it has read all its data.
+/// After a node has read all its data without finding damage, it reports itself as intact for this
+/// long.
 const VERIFIED: Duration = Duration::from_mins(1);
 
 /// `Node::verify_storage` yields to other tasks after reading this many rows.
@@ -70,7 +72,7 @@ pub enum RebuildError {
     Encoding(#[from] std::io::Error),
 }
 
-/// The request: the Raft groups in the damaged node's log, or `None` if the log is lost.
+/// A damaged node's request to its peers: the Raft groups in its log, or `None` if the log is lost.
 type Groups = Option<Vec<TabletId>>;
 
 /// A peer's response to a damaged node.
@@ -81,16 +83,17 @@ struct Report {
     raft: RaftSummary,
     /// Whether the peer has recently read all its data and found no damage.
     is_intact: bool,
-    /// Whether the peer can supply the damaged node's rows. If the engine partitions the rows among
-    /// the nodes, both nodes must have the same partition.
+    /// Whether the peer can supply the damaged node's rows. Under Calvin, both nodes must store the
+    /// same partition.
     has_rows: bool,
     /// The groups in which the damaged node should have a replica. Set only if the damaged node's
     /// log is lost and the peer could read the tablet map.
     assigned: Option<BTreeSet<TabletId>>,
     /// The groups in the request whose tablets were dropped or merged away.
     gone: BTreeSet<TabletId>,
-    /// The latest point in the history of the damaged node's data folder that the peer has seen. If
-    /// the folder's own history lacks that point, the folder is outdated.
+    /// Each data folder records its progress as a history of *marks*. This is the latest mark that
+    /// the peer has seen from the damaged node. If the damaged node's folder lacks this mark, the
+    /// folder is outdated.
     mark: Option<Mark>,
     /// Whether a node with the damaged node's id is running. Checked only if the damaged node's log
     /// is lost.
@@ -102,8 +105,8 @@ struct Report {
 /// Replaces the files of a stopped node by empty ones, if the `others` can refill them.
 ///
 /// # Errors
-/// [`RebuildError`]. The others verify their data when they are first asked, so a later attempt
-/// may succeed.
+/// [`RebuildError`]. A peer counts as a copy only after it has verified its own data, which it
+/// starts to do when first asked. A later attempt may therefore succeed.
 pub async fn rebuild(
     env: &Env,
     disk: &dyn Disk,
@@ -298,7 +301,8 @@ struct RebuildService {
 }
 
 impl RebuildService {
-    /// Whether the node was verified recently. If not, starts a verification.
+    /// Whether this node has recently read all its data and found no damage. Starts such a
+    /// verification in the background if one is due.
     fn is_intact(&self, node: &Arc<Node>) -> bool {
         let mut state = lock(&self.verification);
         match *state {

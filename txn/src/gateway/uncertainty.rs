@@ -1,5 +1,5 @@
-//! Announces a large clock uncertainty to the other nodes, which derive their leases and deadlines
-//! from it ([`Uncertainty`]).
+//! Announces a large clock uncertainty to the other nodes, which lengthen their leader leases and
+//! request timeouts to allow for it ([`Uncertainty`]).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! *away*, starts the moves of replicas and leaders, and removes decommissioned nodes.
 //!
 //! Two controllers may act at once while leadership changes. That is safe, because the membership
-//! is changed in transactions, and a group refuses a move that was planned for an earlier state of
-//! the group.
+//! is changed in transactions, and a Raft group refuses a move that was planned for an earlier
+//! state of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -34,7 +34,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const STEADY: Duration = Duration::from_secs(10);
 
 /// Runs on every node until the node stops. Only the leader of the system tablet performs rounds.
-/// In an engine with sequencers, the leader of the first sequencer does so instead.
+/// Under Calvin, the leader of the first sequencer does so instead.
 pub(super) async fn run(node: Weak<Node>) {
     let mut controller = Controller::default();
     loop {
@@ -81,9 +81,10 @@ impl Controller {
         }
         let began = node.env().moment();
         let reports = self.probe(node).await;
-        // Reread the tablet map and the membership after the probes. A manual move first marks its
-        // tablet in the membership as exempt from balancing, so this read sees the exemption for
-        // every manual move in the reports.
+        // Reread the tablet map and the membership after the probes, so that balancing does not
+        // undo a move that a user has requested. Before such a move starts, the membership marks
+        // its tablet as exempt from balancing. If a report shows the move, this later read
+        // therefore sees the mark.
         node.refresh_directory().await?;
         self.note_absences(node, began).await?;
         forget_pins(node).await?;
@@ -106,7 +107,8 @@ impl Controller {
         Ok(is_moving || membership.members().any(|it| it.state == NodeState::Decommissioning))
     }
 
-    /// Asks all members for their reports, and sends the membership to those that may lack it.
+    /// Asks all members for their status and the Raft groups that they lead, and sends the
+    /// membership to those that may lack it.
     async fn probe(&mut self, node: &Node) -> Reports {
         let membership = node.membership();
         let asked = membership.members().map(|member| {
@@ -195,9 +197,9 @@ impl Controller {
     }
 }
 
-/// Removes the tablets of *abandoned* tables that have lost their Raft majority. A table is
-/// abandoned if it was dropped while one of its tablets was unavailable. A voter counts as lost if
-/// its node does not respond and is removed or being decommissioned.
+/// Removes each tablet that has lost its Raft majority and belongs to an *abandoned* table: a table
+/// that was dropped while one of its tablets was unavailable. A voter counts as lost if its node
+/// does not respond and is removed or being decommissioned.
 ///
 /// Removing a tablet aborts any transaction that the tablet was coordinating. A tablet is therefore
 /// removed only if no such transaction remains, or if the operator has forcibly removed the lost
@@ -223,9 +225,9 @@ async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<()> {
     Ok(())
 }
 
-/// Whether no transaction that began at or before `before` holds locks in a table that still
-/// exists. Returns false if a tablet of such a table has no leader in `reports`, because that
-/// tablet's locks are unknown.
+/// Whether all transactions that began at or before `before` have released their locks in the
+/// tables that still exist. Returns false if a tablet of such a table has no leader in `reports`,
+/// because that tablet's locks are unknown.
 async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool> {
     let led: BTreeSet<TabletId> =
         reports.values().flat_map(|it| &it.groups).map(|it| it.descriptor.id).collect();
@@ -287,7 +289,8 @@ fn is_empty(node: &Node, id: NodeId, reported: &[Group]) -> bool {
 
 /// Whether a decommissioning node can be removed. All responding nodes must have the current
 /// membership. At least one active node of the leaving node's partition must respond, and each one
-/// that responds must have all of the partition's rows.
+/// that responds must have all of the partition's rows. A partition is the share of the data that a
+/// Calvin node stores. Without Calvin, all nodes count as one partition.
 fn is_dispensable(leaving: &NodeRecord, membership: &Membership, reports: &Reports) -> bool {
     let heirs = membership
         .members()

@@ -20,7 +20,7 @@ use crate::tablets::placement::{Current, allocate};
 /// decommissioning continues after that error.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The interval between two reads of the membership.
+/// How often `decommission` rereads the membership while it waits for the node's removal.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 fn unknown(node: NodeId) -> TxnError {
@@ -98,8 +98,8 @@ fn begin(
     })
 }
 
-/// Checks that the remaining active nodes, excluding the `silent` ones, can take over all replicas
-/// and rows of the `leaving` node.
+/// Checks that the remaining active nodes, excluding the unresponsive (`silent`) ones, can take
+/// over all replicas and rows of the `leaving` node.
 fn check_remaining(
     node: &Node,
     membership: &Membership,

@@ -29,7 +29,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const ADMISSION: Duration = Duration::from_secs(20);
 
 /// How often a node checks its own membership record. This must exceed the interval between the
-/// controller's probes.
+/// controller's probes, because a node that was not probed between two checks asks all its peers
+/// for the membership.
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// Asks the member `seed` to add the node that owns `transport` to the cluster. Returns the
@@ -119,8 +120,9 @@ pub(super) async fn admit(node: &Node, id: NodeId, applicant: &Applicant) -> Res
 
 pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
     let asked = node.roster.peers().into_iter().map(|peer| async move {
-        // Use an ordinary read request, because membership requests also succeed on a node that has
-        // failed its peers' safety checks.
+        // A peer that has failed the safety checks between nodes (`Admission`) is unusable, but
+        // still answers membership requests. Send an ordinary request instead, so that such a peer
+        // counts as silent.
         let asked =
             node.env().timeout(response_timeout(node), Box::pin(requests::oldest_read(node, peer)));
         (!matches!(asked.await, Ok(Ok(_)))).then_some(peer)
@@ -129,7 +131,8 @@ pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
 }
 
 /// Ensures that the membership lists this node with its current addresses. The node asks a member
-/// to write the change, because in an engine with sequencers only members can commit.
+/// to write the change, because it may not be a member yet, and under Calvin only members can
+/// commit.
 async fn enroll(node: &Node) -> Result<()> {
     let (membership, own) = (node.membership(), node.roster.own());
     let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);

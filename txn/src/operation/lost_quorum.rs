@@ -1,8 +1,9 @@
 //! Recovery after nodes are permanently lost, and with them the majority of some Raft groups.
 //!
-//! In each such group, the surviving replica with the latest log becomes the only voter. The lost nodes
-//! are then removed, and the [controller](super::controller) adds voters as nodes become available.
-//! Writes that only the lost nodes had are gone. An interrupted recovery can be repeated.
+//! In each such group, the surviving replica with the latest log becomes the only voter. The lost
+//! nodes are then removed, and the [controller](super::controller) adds voters as nodes become
+//! available. Writes that only the lost nodes had are gone. An interrupted recovery can be
+//! repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,15 +20,16 @@ use crate::gateway::{Node, membership};
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Membership, NodeState};
 
-/// A replica becomes the only voter in the Raft term `highest survivor term + TERM_GAP`. The gap is
-/// needed because the survivors may still be campaigning, which raises their terms.
+/// The replica that becomes the only voter starts a Raft term this far above the highest term that
+/// the survivors have reported. The gap is needed because the survivors may have raised their terms
+/// since, by campaigning.
 const TERM_GAP: u64 = 100;
 
 /// A Raft group that has no majority without the lost nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostGroup {
-    /// The tablet or sequencer.
+    /// The id of the group, which replicates a tablet or a Calvin sequencer.
     pub id: TabletId,
     /// A tablet's keys; `None` for a sequencer.
     pub range: Option<KeyRange>,
@@ -187,8 +189,8 @@ pub(super) async fn surviving_logs(node: &Node) -> Result<Vec<Survivor>> {
     for replica in node.host.replicas() {
         let (group, Ok(log)) = (replica.group(), replica.log_summary().await) else { continue };
         let range = tablets.get(&group).map(|it| it.descriptor.range.clone());
-        // A sequencer's group is not a tablet, so use the system tablet's last write. With
-        // sequencers, that timestamp is the same for all tablets of a node.
+        // A Calvin sequencer's group is not a tablet, and has no `last_write`. Use the system
+        // tablet's: under Calvin, all tablets of a node report the same timestamp.
         let last_write = tablets
             .get(&group)
             .or(tablets.get(&SYSTEM_TABLET))

@@ -2,13 +2,14 @@
 //! stopping without failing transactions.
 //!
 //! The [membership](crate::tablets::membership) lists the nodes. The leader of the system tablet
-//! runs the [`controller`]; in an engine with sequencers, the leader of the first sequencer does.
-//! The controller asks all nodes for the Raft groups they lead, [plans](crate::tablets::balance)
-//! moves, and has the engine carry them out. The controller can rebuild its state by probing the
-//! nodes, so any node can take over at any time.
+//! runs the [`controller`]; under Calvin, the leader of the first sequencer does. The controller
+//! asks all nodes for the Raft groups they lead, [plans](crate::tablets::balance) moves, and has
+//! the engine carry them out. The controller can rebuild its state by probing the nodes, so any
+//! node can take over at any time.
 //!
-//! The background tasks send no messages if the cluster has the default [`crate::Policy`], its
-//! nodes have no contact addresses, and no membership has been stored (see `is_managed`).
+//! A node's background tasks send messages only if there is something to manage (`is_managed`): its
+//! [`crate::Policy`] enables automatic repair or balancing, it has a network address to publish, or
+//! a membership is stored in the system tablet.
 
 mod controller;
 mod decommission;
@@ -29,7 +30,7 @@ use self::lost_quorum::LostGroup;
 use crate::api::Result;
 use crate::gateway::Node;
 
-/// Starts a node's service and tasks.
+/// Starts serving membership requests, and spawns the membership check and the controller.
 pub(crate) fn start(node: &Arc<Node>) {
     let (weak, probed) = (|| Arc::downgrade(node), Arc::default());
     let service = service::MembershipService { node: weak(), was_probed: Arc::clone(&probed) };
@@ -50,8 +51,8 @@ impl Node {
         decommission::decommission(self, node).await
     }
 
-    /// Cancels a decommissioning. Replicas that have moved stay where they are. Returns false if the node
-    /// was not being decommissioned.
+    /// Cancels a decommissioning. Replicas that have moved stay where they are. Returns false if
+    /// the node was not being decommissioned.
     ///
     /// # Errors
     /// [`crate::TxnError::Refused`] if there is no such node, or it is already removed.
@@ -70,8 +71,8 @@ impl Node {
     /// reduce to one voter, and those that have no replica left.
     ///
     /// # Errors
-    /// [`crate::TxnError::Refused`] if a node in `lost` responds, another node does not, or no copy of the
-    /// system tablet or of a partition is left.
+    /// [`crate::TxnError::Refused`] if a node in `lost` responds, if a node outside `lost` does
+    /// not, or if no copy of the system tablet or of a Calvin partition is left.
     pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
         lost_quorum::plan_recovery(self, lost).await
     }

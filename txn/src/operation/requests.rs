@@ -1,6 +1,6 @@
 //! The requests between nodes for joining, stopping and recovering from a lost quorum, and the
-//! probes of the *controller*, the task on one node that monitors all members and moves replicas. A
-//! node can send requests before it has started.
+//! probes of the *controller*, the task on one node that monitors all members and moves replicas.
+//! Sending needs only a `Transport`, so a new node can ask to join before its `Node` exists.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ pub(super) enum Request {
     Announce(Option<Departure>),
     /// Returns the applied index of each group that the receiver leads and the sender votes in.
     Applied,
-    /// Returns the receiver's replicas, for [`lost_quorum`](super::lost_quorum).
+    /// Returns a summary of each Raft log on the receiver, to plan the recovery in
+    /// [`lost_quorum`](super::lost_quorum).
     Logs,
     /// The receiver refuses all further messages from these lost nodes.
     Exclude(Vec<NodeId>),
@@ -51,8 +52,9 @@ pub(super) struct Report {
     /// The Raft groups that the node leads.
     pub(super) groups: Vec<Group>,
     pub(super) is_stopping: bool,
-    /// Whether the node has all rows of its partition, so that another node can leave. The node
-    /// checks this only during a decommissioning, and otherwise reports false.
+    /// Whether the node has all rows of its Calvin partition, so that another node of that
+    /// partition can be removed. The node checks this only during a decommissioning, and otherwise
+    /// reports false.
     pub(super) has_caught_up: bool,
 }
 
@@ -71,8 +73,8 @@ pub(super) async fn call<T: DeserializeOwned>(
 pub(super) struct Applicant {
     pub(super) region: String,
     pub(super) contact: Contact,
-    /// The partition whose rows the applicant stores, if the applicant is already running. With
-    /// `None`, the receiver chooses a partition.
+    /// The Calvin partition whose rows the applicant stores, if the applicant is already running.
+    /// With `None`, the receiver chooses a partition.
     pub(super) partition: Option<usize>,
     pub(super) engine: EngineSettings,
 }

@@ -59,8 +59,8 @@ async fn report(node: &Node, newer: Option<Membership>) -> Result<Report> {
     let is_asked = membership.members().any(|it| it.state == NodeState::Decommissioning);
     let has_caught_up = is_asked && node.engine.relocation.has_caught_up(node).await;
     if is_asked {
-        // Flush before reporting: this node's rows and membership must survive a power loss once
-        // the decommissioned node is gone.
+        // The controller may remove the decommissioning node on the strength of this report. Flush
+        // first, so that a power loss cannot undo the rows and membership reported here.
         node.flush().await?;
     }
     Ok(Report {

@@ -1,9 +1,9 @@
 //! The task that splits and merges the tablets that this node leads, as
 //! [`crate::tablets::autosplit`] decides.
 //!
-//! An idle tablet costs two counter reads per round. Tablets are measured and split one at a time,
-//! and each round starts at most one merge. A tablet is read in *slices*: parts of limited size,
-//! with a pause after each.
+//! In each periodic *round*, the task checks all those tablets. Checking an idle tablet only reads
+//! two counters. Tablets are measured and split one at a time, and each round starts at most one
+//! merge. A tablet is read in *slices*: parts of limited size, with a pause after each.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -140,7 +140,8 @@ async fn check_tablet(
     }
 }
 
-/// The size of a range in bytes; `None` if measuring it needs another round.
+/// The size of a range in bytes; `None` if `SLICES` slices were not enough to measure it. The next
+/// round then continues.
 async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>> {
     for _ in 0..SLICES {
         let view = node.storage.data.snapshot()?;

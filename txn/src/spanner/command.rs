@@ -46,15 +46,16 @@ pub(crate) enum Command {
     /// Validate a chunk of a large transaction's writes as if it were written at the timestamp
     /// `min`, and store the chunk.
     StageChunk { txn: TxnId, number: u64, min: Timestamp, mutations: Vec<Mutation> },
-    /// Delete the staged chunks of transactions that have lost their locks.
+    /// Delete the chunks that `StageChunk` stored for `txns`, which have lost their locks and can
+    /// no longer commit.
     Discard { txns: Vec<TxnId> },
     /// A participant's vote to commit, with its writes.
     Prepare(Prepared),
     /// Commit a prepared transaction at the timestamp `commit`, or abort it if `commit` is `None`.
-    /// Committing staged writes takes one such entry for each chunk.
+    /// If `StageChunk` stored the writes, committing takes one `Resolve` entry for each chunk.
     Resolve { txn: TxnId, commit: Option<Timestamp> },
-    /// A coordinator's decision, with the writes to its own tablet. If those were staged in chunks,
-    /// `rest` is their prepare record.
+    /// A coordinator's decision, with the writes to its own tablet. If `StageChunk` stored those
+    /// writes, `rest` records them as prepared, and later `Resolve` entries apply them.
     Decide {
         decided: Decided,
         schema: Vec<(u64, u64)>,
@@ -68,7 +69,8 @@ pub(crate) enum Command {
     Collect { horizon: Timestamp, range: KeyRange },
     /// An optional command, preceded by the deferred outcomes and cleanup of earlier transactions.
     Piggybacked { extras: Extras, then: Option<Box<Command>> },
-    /// [`Command::Decide`] with the writes of other tablets, for [one-entry
+    /// Like [`Command::Decide`], but also store the other participants' writes (`carried`), so that
+    /// those participants can vote without a log entry of their own. This is [one-entry
     /// commit](super::commit::one_entry).
     DecideForAll {
         decided: Decided,
@@ -77,7 +79,8 @@ pub(crate) enum Command {
         carried: Vec<Carried>,
     },
     /// One-entry commit: `participant` has a new leader in `term`. From now on, this coordinator
-    /// refuses the unlogged votes that the participant cast in earlier terms.
+    /// refuses the commit votes that the participant's earlier leaders sent without logging them,
+    /// because the new leader lacks those transactions' locks.
     Recall { participant: TabletId, term: u64 },
     /// Like [`Command::Move`], but if a move is in progress, replace its target.
     Relocate { generation: Generation, preferred_leader: NodeId, target: Target },
@@ -87,14 +90,13 @@ pub(crate) enum Command {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extras {
     pub(crate) outcomes: Outcomes,
-    /// One-entry commits whose participants have logged their writes, so that this coordinator can
-    /// drop its copy of those writes.
+    /// At a coordinator: drop the participants' writes that `DecideForAll` stored for these
+    /// transactions. The participants have now logged the writes themselves.
     pub(crate) delivered: Vec<TxnId>,
-    /// Record that these one-entry coordinators no longer hold writes that this tablet has yet to
-    /// log. This undoes `link`.
+    /// At a participant: remove the links (see `link`) to these coordinators.
     pub(crate) unlink: Vec<TabletId>,
-    /// Record that this coordinator may hold writes that this tablet has yet to log (a *link*, see
-    /// [one-entry commit](super::commit::one_entry)).
+    /// At a participant: record that the given coordinator may hold writes that this tablet has yet
+    /// to log (a *link*, see [one-entry commit](super::commit::one_entry)).
     pub(crate) link: Option<TabletId>,
 }
 
@@ -113,7 +115,7 @@ impl Extras {
     }
 }
 
-/// The generations of two neighbours when their merge was planned.
+/// The descriptor versions (generations) of two neighbouring tablets when their merge was planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unchanged {
     pub(crate) left: Generation,
@@ -139,7 +141,7 @@ pub(crate) struct Absorb {
     pub(crate) content: Content,
     /// The number of parts in which those rows were copied.
     pub(crate) parts: u64,
-    /// The neighbour's decision records.
+    /// The decisions that the neighbour stores as a coordinator of two-phase commits.
     pub(crate) outcomes: Vec<Decided>,
     /// The neighbour's garbage collection horizon.
     pub(crate) horizon: Timestamp,

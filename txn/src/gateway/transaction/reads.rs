@@ -76,8 +76,9 @@ impl Transaction {
             }
         }
         if self.state().read.is_fixed {
-            // A re-executed procedure must have the same outcome on all nodes, so report a local
-            // routing failure as `Unavailable` rather than as a conflict.
+            // Calvin is re-executing a stored procedure, which must have the same outcome on all
+            // nodes. `Conflict` would count as that outcome, but this routing failure is local to
+            // one node. Report `Unavailable` instead.
             let reason = "its tablets keep changing".to_owned();
             return Err(TxnError::Unavailable { tablet: TabletId::new(0), reason });
         }
@@ -101,7 +102,7 @@ impl Transaction {
         Ok(rows.into_values().collect())
     }
 
-    /// Locks a range exclusively until the transaction ends, if the engine uses locks.
+    /// Locks a range exclusively until the transaction ends. Under Calvin, no lock is taken.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
@@ -158,7 +159,8 @@ async fn read_range(
 }
 
 /// Reads rows of one tablet without locks, if the tablet belongs to a global table and its nearest
-/// replica has a read lease. Returns `None` if the caller must read with locks instead.
+/// replica has a read lease. A read lease guarantees that the tablet is not written for a time.
+/// Returns `None` if the caller must read with locks instead.
 async fn get_leased(
     txn: &Transaction,
     tablet: TabletId,

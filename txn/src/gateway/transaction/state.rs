@@ -36,8 +36,9 @@ pub(crate) struct State {
     /// The highest timestamp that the session or this transaction has seen. The commit timestamp
     /// must be higher.
     pub(crate) after: Timestamp,
+    /// For each table id, the schema version under which the transaction uses the table.
     pub(crate) schema: BTreeMap<u64, u64>,
-    /// The tables of `schema`, in the order of their first use.
+    /// The keys of `schema`, in the order in which the transaction first used those tables.
     pub(super) planned: Vec<u64>,
     /// For each altered table: its new schema version, and the key range whose tablets must refuse
     /// older schema versions.
@@ -47,9 +48,10 @@ pub(crate) struct State {
     /// id of the tablet's table.
     pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
-    /// The read set, if the engine validates reads instead of locking.
+    /// Calvin only: the snapshot and the read set, which the commit validates.
     pub(crate) read: OptimisticReads,
-    /// The reads of global tables that rely on read leases instead of locks.
+    /// The reads of global tables that took no locks. Each relies on a read lease, a period in
+    /// which the tablet is not written.
     pub(crate) leased: BTreeMap<TabletId, Leased>,
     /// How long the commit may wait for locks.
     pub(crate) wait: Wait,
@@ -59,7 +61,7 @@ pub(crate) struct State {
     pub(crate) commit_sent_to: Option<TabletId>,
     /// The total time spent waiting for locks.
     pub(crate) lock_wait: Duration,
-    /// The statistics since the last call of `take_visits`.
+    /// The request statistics since the last call of `Transaction::take_visits`.
     pub(crate) visits: Visits,
     pub(crate) report: CommitReport,
     pub(crate) path: CommitPath,
@@ -80,7 +82,7 @@ impl ReadRanges {
     }
 }
 
-/// The state of a transaction that reads a snapshot without locks.
+/// The state of a Calvin transaction, which reads a snapshot without locks.
 #[derive(Debug, Default)]
 pub(crate) struct OptimisticReads {
     /// The total wait for reads of tablets that this node does not store, and when the last such
@@ -88,17 +90,18 @@ pub(crate) struct OptimisticReads {
     pub(super) remote: (Duration, Option<Moment>),
     /// The snapshot timestamp, protected from garbage collection.
     pub(super) at: Option<Reading>,
-    /// Whether this is the re-execution of a procedure, which must read at exactly its snapshot.
+    /// Whether this transaction is a *re-execution*: Calvin is running a stored procedure call
+    /// again because the first run's reads have changed. The snapshot `at` must then not move.
     pub(crate) is_fixed: bool,
     pub(crate) ranges: ReadRanges,
     /// The new schema version of each table that the transaction alters.
     pub(crate) raised: BTreeMap<u64, u64>,
-    /// The encoded procedure call, if the transaction consists of that call only.
+    /// If the whole transaction is one stored procedure call: that call, encoded.
     pub(crate) call: Option<Vec<u8>>,
-    /// The result of `call`, if the procedure was re-executed.
+    /// If Calvin ran `call` again because its reads had changed: the new result, encoded.
     pub(crate) answer: Option<Vec<u8>>,
-    /// The ranges in which other writers are delayed (`Transaction::reserve`). Dropping the sender
-    /// ends the reservation.
+    /// The ranges passed to `Transaction::reserve`. Gateways delay other transactions' writes to
+    /// these ranges until this sender is dropped.
     pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
 }
 

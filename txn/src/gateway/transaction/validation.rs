@@ -1,8 +1,9 @@
-//! The read set of a transaction that takes no locks.
+//! The read set of a Calvin transaction, which takes no locks.
 //!
 //! Such a transaction reads one snapshot and records the ranges that it has read. At the commit,
-//! the engine checks that those ranges have not changed. The engine may re-execute a transaction
-//! that consists of one procedure call.
+//! Calvin checks that those ranges have not changed. If they have, the transaction normally aborts.
+//! A transaction that consists of one stored procedure call can be *re-executed* instead: Calvin
+//! runs the call again at the transaction's position in the global order.
 
 use std::sync::Arc;
 
@@ -51,8 +52,9 @@ impl Transaction {
         self.concurrency().snapshot().map(|_| self.state().read.ranges.clone())
     }
 
-    /// Records that a read of `tablet`, sent at `asked`, has been answered. If the tablet is
-    /// outside this node's partition, the elapsed time counts as a wait for remote rows.
+    /// Records that a read of `tablet`, sent at `asked`, has been answered. Under Calvin, if this
+    /// node does not store the tablet, the elapsed time is added to the transaction's total wait
+    /// for remote rows.
     pub(crate) fn answered(&self, tablet: TabletId, asked: Moment) {
         if self.concurrency().is_remote(tablet) {
             let now = self.node.env().moment();
@@ -62,17 +64,17 @@ impl Transaction {
         }
     }
 
-    /// Declares that the transaction consists of this procedure call only. A protocol that sequences
-    /// transactions may then re-execute the call at its position in the sequence (`Procedures`).
+    /// Declares that the transaction consists of this procedure call only. If its reads change
+    /// before it commits, Calvin can then re-execute the call instead of aborting.
     pub fn repeats(&self, call: Vec<u8>) {
         if self.concurrency().snapshot().is_some() {
             self.state().read.call = Some(call);
         }
     }
 
-    /// Turns a read's `TooOld` error (the snapshot was garbage collected) into `Conflict`, as the
-    /// commit would, so that the transaction is retried. A re-executed procedure keeps `TooOld`,
-    /// and other errors are unchanged.
+    /// Turns a read's `TooOld` error (the snapshot was garbage collected) into `Conflict`, so that
+    /// the client retries the transaction with a newer snapshot. A re-execution cannot change its
+    /// snapshot, so it keeps `TooOld`. Other errors are unchanged.
     #[must_use]
     pub fn read_error(&self, error: TxnError) -> TxnError {
         match error {
@@ -98,9 +100,9 @@ impl Transaction {
         Computed { mutations, schema, answer, remote: state.read.remote.0 }
     }
 
-    /// Announces a long read of a range. An engine without locks then delays other writers of the
-    /// range until the transaction ends, because their writes would otherwise abort the transaction
-    /// again and again.
+    /// Announces a long read of a range. Calvin then delays other writers of the range until the
+    /// transaction ends, because their writes would otherwise abort the transaction again and
+    /// again.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if something that the transaction has read has changed already.

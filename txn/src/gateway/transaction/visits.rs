@@ -39,8 +39,8 @@ impl Transaction {
         let (node, env) = (&self.node, self.node.env());
         let (mut leader, mut sent, mut round_trips) = (None, env.moment(), 0);
         let asked = node.at_leader(tablet, |to| {
-            // Keep the node and start time of the last attempt only, since its response is the one
-            // that is returned.
+            // `at_leader` calls this closure once per attempt, and returns the last attempt's
+            // response. Record the node and start time of that attempt.
             (leader, sent) = (Some(to), env.moment());
             round_trips += u32::from(to != node.id());
             ask(node, to, tablet, request.clone(), effect)

@@ -36,7 +36,8 @@ pub(crate) async fn secure_catalog<'t>(
     if access != CatalogAccess::Read {
         return lock_catalog(txn, parts, Mode::Exclusive).await.map(|()| None);
     }
-    // A commit with staged writes is large and may outlast any lease, so it always takes the lock.
+    // Writes are *staged* (sent ahead in chunks) if they are too large for one log entry. Such a
+    // commit may outlast any catalog lease, so it always locks the version row.
     if parts.values().all(|(_, staged)| staged.is_none()) {
         if parts.values().all(|(mutations, _)| mutations.is_empty()) {
             return check_read_only(txn).await.map(|()| None);
@@ -110,7 +111,8 @@ async fn lock_catalog(
     };
     let version = ask_locked(txn, &locking, request).await?;
 
-    // Revalidate the lookups, and ignore the resulting version. It can be newer than `version` only
-    // if the lock was lost, and the commit then fails anyway.
+    // Revalidate the catalog lookups. `accept_catalog` returns the version that it checked, which
+    // can be ignored: it is newer than `version` only if the lock on the version row was lost, and
+    // the commit then fails anyway.
     txn.accept_catalog(version).await.map(drop)
 }

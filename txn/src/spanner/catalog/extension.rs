@@ -1,9 +1,10 @@
-//! Two-phase commit under the [catalog lease](super).
+//! Two-phase commit under the [catalog lease](super), which assures a gateway that the catalog does
+//! not change up to a timestamp.
 //!
-//! A commit may wait for the locks of a schema change, while that schema change waits for the
-//! commit to stop using the lease. To bound this wait, the commit uses the lease only for a short
-//! [`Window`] of timestamps. A coordinator that needs a later timestamp asks the gateway, which
-//! checks the catalog again.
+//! A commit and a schema change can block each other: the commit waits for the schema change's
+//! locks, while the schema change waits for the commit to stop using the lease. To end such a cycle
+//! quickly, the commit uses the lease only for a short [`Window`] of timestamps. A coordinator that
+//! needs a later timestamp asks the gateway, which checks the catalog again.
 
 use std::future::Future;
 use std::pin::pin;

@@ -12,8 +12,9 @@ use super::{HolderId, LEASE_LENGTH};
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
     leases: BTreeMap<HolderId, Granted>,
-    /// The holders that did not answer, each with the time until which it gets no lease. A gateway
-    /// that can send but not receive would otherwise block catalog changes forever.
+    /// The holders that did not answer the leader, each with the time until which it gets no lease.
+    /// A gateway that can send but not receive would otherwise keep renewing a lease that cannot be
+    /// revoked, and block catalog changes forever.
     silent: BTreeMap<HolderId, Timestamp>,
     /// The end of the leases that earlier leaders may have granted, or `None` once that time has
     /// passed.
@@ -63,8 +64,9 @@ impl Grants {
     /// Grants or renews a lease, and returns its end. `is_changing` says that a transaction has
     /// locked the catalog's version row in order to change the catalog.
     ///
-    /// Returns `None` if `holder` recently failed to answer. Also returns `None` if `is_changing`,
-    /// unless the change has to wait for other leases to expire anyway (`Step::Wait`).
+    /// Returns `None` if `holder` recently failed to answer. While `is_changing`, leases are
+    /// granted only as long as the change is waiting for other leases to expire anyway
+    /// (`Step::Wait`).
     pub(crate) fn grant(
         &mut self,
         holder: HolderId,
@@ -105,7 +107,7 @@ impl Grants {
         match reply {
             Reply::Silent => drop(self.silent.insert(holder, lease.until.plus(LEASE_LENGTH))),
             Reply::Alive => drop(self.silent.remove(&holder)),
-            // Ignore the reply if the lease was renewed after the request was sent.
+            // Ignore the reply if the lease was renewed after the revocation was sent.
             Reply::Returned(_) if self.leases.get(&holder) != Some(&lease) => {}
             Reply::Returned(highest) => {
                 self.leases.remove(&holder);

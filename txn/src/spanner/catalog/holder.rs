@@ -1,5 +1,6 @@
 //! Drives a gateway's catalog [`Lease`]: renews it, tracks the commits that rely on it, and returns
-//! it when the system tablet's leader revokes it.
+//! it when the system tablet's leader revokes it. The lease guarantees that the catalog does not
+//! change up to a timestamp.
 //!
 //! A two-phase commit relies on the lease only for a *window*, a short range of commit timestamps.
 //! Its coordinator asks the gateway for a later window if it needs a higher timestamp.
@@ -33,7 +34,8 @@ pub(crate) struct LeaseHolder {
     id: HolderId,
     /// The lease, in a watch channel so that a revocation can wait for commits to end.
     lease: watch::Sender<Lease>,
-    /// The two-phase commits that can ask for a later window.
+    /// For each two-phase commit in flight: the channel on which it receives its coordinator's
+    /// requests for a later window.
     commits: Mutex<BTreeMap<TxnId, mpsc::UnboundedSender<Extension>>>,
 }
 

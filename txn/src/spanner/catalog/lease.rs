@@ -67,7 +67,8 @@ impl Lease {
         Some(Ticket { number: self.commits, until })
     }
 
-    /// Lowers the highest timestamp allowed for a commit that has not been sent yet.
+    /// Lowers the highest timestamp that a commit may get. The gateway must not have sent the old
+    /// limit to the commit's coordinator.
     pub(super) fn shorten(&mut self, ticket: &mut Ticket, until: Timestamp) {
         ticket.until = ticket.until.min(until);
         self.in_flight.entry(ticket.number).and_modify(|limit| *limit = ticket.until);

@@ -28,8 +28,10 @@
 //!
 //! # Caveats
 //!
-//! * A change waits up to [`LEASE_LENGTH`] after a gateway has died or the system tablet has a new leader.
-//! * A commit that waits for locks delays a change by a few round trips and 200 ms ([`extension`]).
+//! * A catalog change waits up to [`LEASE_LENGTH`] after a gateway has died or the system tablet
+//!   has a new leader.
+//! * If a commit under the lease is waiting for locks, it delays a catalog change until the
+//!   commit's `Window` ends, which takes 200 ms plus a few round trips ([`extension`]).
 
 pub(super) mod commit;
 pub(super) mod extension;
@@ -48,8 +50,8 @@ use serde::{Deserialize, Serialize};
 /// The length of a catalog lease.
 pub(super) const LEASE_LENGTH: Duration = Duration::from_secs(3);
 
-/// Identifies a gateway process. A restarted gateway does not know its earlier commits, so it
-/// cannot return its earlier lease.
+/// Identifies a gateway process. A restarted gateway counts as a different holder. It has forgotten
+/// which commits used its earlier lease, so it cannot return that lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct HolderId {
     pub(super) node: NodeId,

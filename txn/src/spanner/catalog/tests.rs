@@ -90,8 +90,9 @@ fn live_holders_renew_while_a_change_waits_for_a_silent_one() {
     let live = to_revoke(&mut grants, 3_001)[0];
     grants.replied(live, Reply::Returned(ms(900)));
     assert_eq!(grants.step(ms(3_002)), Step::Commit(ms(3_000)));
-    // The change may now commit, so no lease is granted, even if an earlier request to holder 2
-    // times out and the clock steps back into holder 1's expired lease.
+    // After `Step::Commit`, the catalog change may be committing, so no lease may be granted.
+    // Neither a late timeout of a request to holder 2, nor a clock that steps back to before holder
+    // 1's lease expired, may allow grants again.
     grants.replied(live, Reply::Silent);
     assert_eq!(grants.grant(holder(3), ms(2_000), true), None);
 }

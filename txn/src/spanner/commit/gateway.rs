@@ -1,6 +1,9 @@
 //! The start of every commit, at the gateway: divides the writes among the tablets, ensures that
 //! the transaction's reads under read leases and its catalog lookups stay valid, and chooses the
 //! commit path.
+//!
+//! A *read lease* guarantees that a tablet of a global table is not written up to a timestamp, so
+//! that it can be read without locks. The *catalog lease* guarantees the same for the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -60,8 +63,8 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
     }
 }
 
-/// Chooses the commit path. Even with [`CommitPath::OneEntry`], a participant may decide to log its
-/// vote, as in ordinary two-phase commit.
+/// Chooses the commit path. [`CommitPath::OneEntry`] only allows the participants to skip their
+/// prepare entries. Each may still log one, as in ordinary two-phase commit.
 pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
     match parts {
         _ if parts.iter().all(|part| part.first_key().is_none()) => CommitPath::ReadOnly,
@@ -71,8 +74,8 @@ pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
     }
 }
 
-/// Commits at a timestamp at or below `max_timestamp`. With a `pin`, the gateway's catalog lease must also
-/// cover that timestamp.
+/// Commits at a timestamp at or below `max_timestamp`. `pin` is set if the commit relies on the
+/// gateway's catalog lease, which must then also cover the commit timestamp.
 async fn run_path<'t>(
     txn: &'t Transaction,
     mut parts: Vec<Part>,
@@ -80,7 +83,8 @@ async fn run_path<'t>(
     pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
     let path = choose_path(&txn.node, &parts);
-    // Report two-phase commit until the coordinator confirms that one log entry was enough.
+    // A one-entry commit can still fall back to two-phase commit. Record `TwoPhase` as the path
+    // taken until the coordinator confirms that its own log entry was enough.
     txn.state().path = if path == CommitPath::OneEntry { CommitPath::TwoPhase } else { path };
     match path {
         CommitPath::ReadOnly => read_only::commit(txn, max_timestamp).await,

@@ -7,9 +7,10 @@
 //! | [`one_entry`] | it wrote little, in tablets with the same replicas | if one node leads them, participants need not log their votes |
 //! | [`two_phase`] | otherwise | the general case |
 //!
-//! Writes that are too large for one log entry are [`staged`] first, and always use two-phase
-//! commit. Each folder has the code for the gateway and for the tablets' leaders. Its `log.rs`
-//! applies the log entries, except that `tablet::apply` applies those of one-phase commit.
+//! Writes that are too large for one log entry are first sent in chunks ([`staged`]), and always
+//! use two-phase commit. Each path's module has the code for the gateway and for the tablets'
+//! leaders. Its `log.rs` applies the log entries, except that `tablet::apply` applies those of
+//! one-phase commit.
 
 pub(super) mod gateway;
 pub(super) mod one_entry;

@@ -1,6 +1,7 @@
 //! A coordinator's bookkeeping of the writes that it holds for other tablets. In one-entry commit,
 //! the coordinator logs its participants' writes. They are *delivered* once the participants have
-//! logged them too.
+//! logged them too. A periodic task on the coordinator's leader sends overdue writes to their
+//! participants.
 
 use std::sync::Mutex;
 
@@ -14,7 +15,8 @@ pub(crate) struct Deliveries(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The transactions whose participants have logged their writes. The next log entry deletes the
-    /// coordinator's copy of the writes; if that entry fails, the writes are sent again.
+    /// coordinator's copy of the writes; if that entry fails, the copy remains, and the periodic
+    /// task sends it to the participants again.
     delivered: Vec<TxnId>,
     /// Whether the periodic task must look for writes to send to participants.
     is_pending: bool,
@@ -31,7 +33,7 @@ impl Deliveries {
         std::mem::take(&mut lock(&self.0).delivered)
     }
 
-    /// Records that the replicated state holds writes for other tablets.
+    /// Notifies the periodic task that the coordinator has stored writes for other tablets.
     pub(crate) fn mark_pending(&self) {
         lock(&self.0).is_pending = true;
     }

@@ -1,4 +1,6 @@
-//! Decides at the gateway whether a transaction may use one-entry commit.
+//! Decides at the gateway whether a transaction may use *one-entry commit*: a variant of two-phase
+//! commit in which the coordinator logs all writes with its decision, and the participants log no
+//! prepare entries.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +14,8 @@ const MAX_BYTES: usize = 16 << 10;
 
 /// Whether the transaction may use one-entry commit. Its writes must be small, and all written
 /// tablets must have their voters on the same nodes. It must not alter a table or involve the
-/// system tablet. Tables with manual splits are excluded, so that users can measure two-phase
-/// commit on them.
+/// system tablet. Tables with manual splits are excluded, so that a user can split a table in order
+/// to measure ordinary two-phase commit.
 pub(crate) fn is_eligible(node: &Node, parts: &[Part]) -> bool {
     let size: usize = parts.iter().flat_map(|part| &part.mutations).map(Mutation::size).sum();
     if size > MAX_BYTES

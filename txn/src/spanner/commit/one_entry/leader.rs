@@ -48,6 +48,7 @@ pub(crate) fn choose_durability(
     {
         return Ok(Durability::Carried);
     }
-    // Only a log entry can record a new schema version or report a failed validation.
+    // The writes use a schema version that is new to the tablet, or did not pass validation. Fall
+    // back to a prepare entry: applying it records the version or reports the error.
     Ok(Durability::Logged { link: None })
 }

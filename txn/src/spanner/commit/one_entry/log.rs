@@ -32,8 +32,9 @@ pub(crate) fn apply_extras(apply: &mut Apply<'_>, extras: Extras) -> Result<(), 
         two_phase::log::resolve(apply, txn, Some(at))?;
     }
     for CommittedWrites { at, mut mutations } in outcomes.unlogged {
-        // Skip writes at or below the garbage collection horizon, and those outside the tablet.
-        // They are duplicates, and could bring back deleted rows.
+        // A coordinator may deliver the same writes twice. Writes at or below the garbage
+        // collection horizon, or outside the tablet's range, are always such duplicates. Skip them,
+        // because applying them again could bring back deleted rows.
         if at > apply.state.horizon && !apply.state.retired {
             mutations.retain(|mutation| apply.state.descriptor.range.contains(mutation.key()));
             apply.write(at, Vec::new(), mutations);
@@ -75,7 +76,8 @@ pub(crate) fn decide(
     Ok(outcome)
 }
 
-/// Records a participant's new term, so that unlogged votes from its earlier terms are refused.
+/// Records at a coordinator that `participant` has a new leader in the Raft term `term`. `decide`
+/// then aborts transactions for which an earlier leader voted without logging its vote.
 pub(crate) fn recall(
     apply: &mut Apply<'_>,
     participant: TabletId,
