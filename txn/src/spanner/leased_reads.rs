@@ -24,9 +24,9 @@ use crate::waits::{Cause, Span};
 /// A commit relies on a read lease only if the lease has at least this much time left.
 const MARGIN: Duration = Duration::from_millis(500);
 
-/// Pauses the read leases of the global tablets in `written`, and waits for the last lease to end.
-/// Otherwise those tablets' leaders would wait during two-phase commit, and the other participants'
-/// votes could expire meanwhile.
+/// Asks the global tablets in `written` to pause granting read leases, and waits for the last lease
+/// to end. A write cannot commit before then. If that wait happened during two-phase commit
+/// instead, the other participants' votes could expire.
 pub(super) async fn await_expiry(txn: &Transaction, written: Vec<TabletId>) -> Result<()> {
     let node = &txn.node;
     let global = written.into_iter().filter(|tablet| node.tablet_map.is_global(*tablet));
@@ -65,8 +65,9 @@ pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timesta
         let request =
             |lock| Request::Relock { tablet, lock, leased: leased.clone(), schema: schema.clone() };
         ask_locked::<(), _, _>(txn, &txn.enlist(tablet, Mode::Shared, wait), request).await?;
-        // The locks now replace this read lease, so forget the lease. Keep it if a concurrent read
-        // of the same statement has added ranges, because those are not locked.
+        // The ranges in `leased` are now locked, and no longer need the read lease. Remove the
+        // tablet's entry only if it still equals `leased`: a concurrent read of the same statement
+        // may have added ranges, which are not locked.
         txn.state().leased.retain(|of, now| *of != tablet || *now != leased);
         Ok(())
     };
@@ -89,8 +90,8 @@ pub(super) async fn relock(
     let tablet = node.tablet(tablet)?;
     let read = reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
     node.env().note(failpoints::RELOCKED);
-    // Fail if garbage collection has passed the lease's end, because it may have removed the
-    // tombstone that shows a change.
+    // Fail if the garbage collection horizon is above the lease's end. A row deleted since then may
+    // have lost its tombstone, and `changed_between` below would miss the deletion.
     tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
     for (table, version) in schema {
         tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;

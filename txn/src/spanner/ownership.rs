@@ -76,8 +76,9 @@ impl Ownership {
     /// almost always empty.
     pub(crate) fn foreign(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
         let claims = lock(&self.0);
-        // Fast path: no replicas overlap. `shared` can be trusted only if `descriptor` has the
-        // range that `hold` last recorded. While a merge is being applied, the two differ.
+        // Fast path: no replicas overlap. `claims.shared` was computed from the recorded ranges, so
+        // it applies only if `descriptor` has its recorded range. While a merge is being applied,
+        // `descriptor` already has the larger range, which is not recorded yet.
         let recorded = claims.all.get(&descriptor.id).and_then(|claim| claim.held.as_ref());
         if !claims.shared && recorded.is_some_and(|(range, _)| *range == descriptor.range) {
             return Vec::new();
@@ -93,8 +94,9 @@ impl Ownership {
         own(&lock(&self.0).all, &descriptor.range, descriptor.generation)
     }
 
-    /// Reserves a range for a replica that is about to be created or to receive a snapshot. Only
-    /// the replicas of `absorbed` tablets may overlap it.
+    /// Claims `range` for a replica that is about to be created or to receive a Raft snapshot.
+    /// Fails if another local replica has claimed any part of it. The replicas of `absorbed`, the
+    /// tablets that were merged into `tablet`, are ignored.
     pub(crate) fn offer(
         &self,
         tablet: TabletId,

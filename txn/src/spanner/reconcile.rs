@@ -37,7 +37,8 @@ pub(super) async fn follow_map(node: &Arc<Node>, listed: &BTreeSet<TabletId>) ->
                 Ok(()) => {
                     tracing::info!(node = %node.id(), tablet = %descriptor.id, "opened a replica");
                 }
-                // A lagging replica on this node may still own the range. The next round retries.
+                // A local replica that has not applied a split may still cover this tablet's keys.
+                // The next periodic call of this function tries again.
                 Err(error) => tracing::debug!(tablet = %descriptor.id, %error, "not opened yet"),
             }
         }
@@ -75,6 +76,6 @@ async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
         let others = descriptor.voters.iter().filter(|voter| **voter != node.id());
         others.map(move |voter| layout::ask_to_open(node, *voter, descriptor))
     });
-    // Failed requests are repeated in the next round.
+    // Ignore failures: this function runs periodically, and will send the requests again.
     join_all(requests.collect::<Vec<_>>()).await;
 }

@@ -118,7 +118,8 @@ async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anch
         Ok(TxnStatus::Committed(at)) => Some(at),
         Ok(TxnStatus::Aborted) => None,
         Ok(TxnStatus::Pending) => {
-            // The vote may have gone to an earlier leader of the coordinator, so it is sent again.
+            // Send this participant's two-phase commit vote again. The coordinator collects votes
+            // only in its leader's memory, and loses them if its leader changes.
             let vote = participant.try_leader().and_then(|it| it.participant().vote_of(txn));
             if let (Some(vote), Ok(tablet)) =
                 (vote, tablet_map::coordinator_of(&node, &anchor).await)
@@ -128,9 +129,9 @@ async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anch
             }
             return;
         }
-        // The coordinator's table was dropped, so abort. Had the transaction committed, the
-        // coordinator's tablet would not have been removed before all participants acknowledged the
-        // commit.
+        // The coordinator's tablet was removed because its table was dropped. A tablet is removed
+        // only after all participants have acknowledged its commits. This participant is still in
+        // doubt, so the transaction did not commit: abort it.
         Err(TxnError::NoSuchTablet { .. }) if tablet_map::is_dropped(&node, &anchor).await => None,
         Err(_) => return,
     };

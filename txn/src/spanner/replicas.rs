@@ -52,8 +52,8 @@ impl Replicas {
     /// Opens the replicas that are stored on disk.
     pub(super) async fn open_stored(&self, node: &Node) -> Result<()> {
         let stored = stored_tablets(&node.storage.data.snapshot()?)?;
-        // Register all ranges before opening any replica. A replica that replays a merge must know
-        // that the absorbed replica is on this node.
+        // Register all key ranges before opening any replica. An opened replica may replay a merge
+        // from its log, and then asks `ownership` whether the merged tablet has a replica here.
         for descriptor in &stored {
             self.ownership.hold(descriptor.id, Some(descriptor));
         }
@@ -100,16 +100,18 @@ impl Replicas {
         if self.get(child.id).is_ok() {
             return Ok(());
         }
-        // The split must be durable before the child's log gets entries. After a crash, the parent
-        // may no longer be here to apply the split again.
+        // Flush the child's initial state, which the split wrote, before the child's log gets
+        // entries. Crash recovery cannot rely on replaying the split, because the parent's replica
+        // may have been removed from this node by then.
         node.flush().await?;
         let open = self.get(parent).ok();
         let mark = open.as_ref().and_then(Tablet::high_water_mark);
         let inherited = mark.unwrap_or(Timestamp::MIN);
         let opened = self.open_replica(node, child, Some(parent), inherited).await?;
         if let (Some(parent), Some(_)) = (open, mark) {
-            // Send the commit index now, so that the followers apply the split and open their
-            // replicas.
+            // Only a leader has a high-water mark, so this node leads the parent. Send the parent's
+            // commit index now, so that its followers apply the split, open their replicas of the
+            // child, and can vote in the child's first election.
             parent.replica().send_heartbeat().await;
             node.env().spawn(async move { opened.campaign_until_led().await });
         }
@@ -216,8 +218,9 @@ impl Replicas {
     }
 }
 
-/// Durably records the generation in which a leader asked this node to open the replica. That
-/// prevents the replica's removal on the basis of an older descriptor.
+/// Durably records that a leader with this descriptor `generation` asked this node to open the
+/// replica. Descriptors up to that generation may not list this node yet, and the record keeps
+/// `is_stray` from treating them as a reason to remove the replica.
 async fn record_wanted(node: &Node, tablet: &Tablet, generation: Generation) -> Result<()> {
     if generation <= tablet.wanted() {
         return Ok(());
@@ -237,8 +240,8 @@ pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
     let own = tablet.machine().state().map(|state| state.descriptor);
     let latest = match id {
-        // Wait for the stored membership to show that the system tablet has left this node.
-        // Otherwise this node would create the replica again after a restart.
+        // For the system tablet, use only the descriptor in the cluster membership. At startup, a
+        // node creates a replica if that descriptor lists it, which would undo an earlier removal.
         SYSTEM_TABLET => node.membership().system.clone(),
         _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
     };

@@ -58,8 +58,8 @@ pub(crate) enum Request {
         preferred_leader: NodeId,
         target: Target,
     },
-    /// A move that the placement controller (`operation::controller`) has planned. Unlike `Move`,
-    /// it replaces a move in progress.
+    /// Move the tablet's replicas to the nodes in `target`, as planned by the placement controller
+    /// (`operation::controller`). Unlike `Move`, it replaces a move in progress.
     Relocate {
         tablet: TabletId,
         generation: Generation,
@@ -75,7 +75,7 @@ pub(crate) enum Request {
         tablet: TabletId,
         to: NodeId,
     },
-    /// Freeze a tablet, to be merged into its left neighbour.
+    /// Stop serving, so that the tablet can be merged into its left neighbour, `into`.
     Freeze {
         tablet: TabletId,
         into: TabletId,
@@ -110,23 +110,24 @@ pub(crate) enum Request {
     StageChunk(Chunk),
     Prepare(Prepare),
     Commit(Commit),
-    /// A participant's vote, to the coordinator.
+    /// To a coordinator: the two-phase commit vote of the participant `by`.
     Vote {
         tablet: TabletId,
         txn: TxnId,
         by: TabletId,
         ballot: Ballot,
     },
-    /// [One-entry commit](super::commit::one_entry): a participant's new leader fetches the writes
-    /// that the coordinator has logged for the participant. From then on, the coordinator refuses
-    /// the participant's unlogged votes from terms before `term`.
+    /// To a coordinator, from a participant's new leader. In a
+    /// [one-entry commit](super::commit::one_entry), the participant votes without logging
+    /// anything, and the coordinator logs the participant's writes. Return those writes, and from
+    /// now on refuse such votes from the participant's Raft terms before `term`.
     Recall {
         tablet: TabletId,
         participant: TabletId,
         term: u64,
     },
-    /// One-entry commit: a coordinator sends the committed writes that it still holds for a
-    /// participant, which logs them.
+    /// To a participant: log these committed writes, which the coordinator has logged on the
+    /// participant's behalf (see `Recall`).
     Deliver {
         tablet: TabletId,
         writes: Vec<CommittedWrites>,
@@ -136,7 +137,8 @@ pub(crate) enum Request {
         tablet: TabletId,
         txn: TxnId,
     },
-    /// A report of lock contention, to a transaction's coordinator.
+    /// To a coordinator, for deadlock detection: `txn` waits for a lock, or blocks an older
+    /// transaction.
     Contended {
         tablet: TabletId,
         txn: TxnId,
@@ -155,8 +157,9 @@ pub(crate) enum Request {
         txn: TxnId,
         anchor: Anchor,
     },
-    /// Release a transaction's locks, unless it is in doubt. If `held` is set, first check that the
-    /// transaction still has the locks of that lock epoch, and make later writes commit above `at`.
+    /// Release a transaction's locks, unless it is in doubt. `held` is the fencing token that came
+    /// with the locks. If it is set, first check that the locks were not lost, and make later
+    /// writes commit above `at`.
     Release {
         tablet: TabletId,
         txn: TxnId,
@@ -197,17 +200,20 @@ pub(crate) enum CatalogRequest {
     /// `revokes` is set, also give up the lease. The response is the highest timestamp at which the
     /// lease was used, or `None` if the gateway has not given it up.
     Ping { holder: HolderId, revokes: bool },
-    /// From a coordinator to a gateway: revalidate the catalog lookups of `txn`, so that the
-    /// transaction can commit at a timestamp greater than `above`.
+    /// From a coordinator to a gateway: `txn` must commit at a timestamp greater than `above`.
+    /// Check that the catalog entries that it used are still valid, and return a new range of
+    /// allowed commit timestamps.
     Extend { txn: TxnId, above: Timestamp },
 }
 
-/// One chunk of a transaction's [staged writes](super::commit::staged).
+/// One chunk of [staged writes](super::commit::staged): writes that are too large for one log
+/// entry, and are sent in chunks before the transaction prepares.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chunk {
     pub(crate) tablet: TabletId,
     pub(crate) txn: TxnId,
-    /// The transaction's lock epoch in the tablet. The chunk is refused if that epoch has ended.
+    /// The fencing token of the transaction's locks in the tablet. The chunk is refused if those
+    /// locks were lost.
     pub(crate) held: LockEpoch,
     pub(crate) number: u64,
     pub(crate) mutations: Vec<Mutation>,

@@ -25,7 +25,8 @@ impl Rpc for Request {
     const SERVICE: &'static str = "spanner";
 
     fn serve(self, node: &Node) -> BoxFuture<'_, Bytes> {
-        // An error has the same encoding for every type of response.
+        // `Err` is encoded identically for every `Result<T>`, so the caller can decode this
+        // `Result<()>` as the response type that it expects.
         Box::pin(async { serve(node, self).await.unwrap_or_else(|error| answer::<()>(Err(error))) })
     }
 }

@@ -14,13 +14,13 @@
 //!
 //! # Guarantees
 //!
-//! * A read lease is granted only while no write is pending or in doubt, so all versions that it
-//!   covers are visible.
+//! * A read lease is granted only while no write awaits replication or commit wait, and no
+//!   transaction is in doubt. All versions that the read lease covers are therefore visible.
 //! * Every write gets a timestamp above the end of the last read lease. This also holds across a
 //!   split, a merge or a change of the placement.
-//! * A leader grants a read lease only after it has *reserved* the current time: its leader lease
-//!   covers that time, and later leaders start above it. A new leader assumes that a read lease
-//!   lasts until [`READ_LEASE`] after the highest time that may have been reserved.
+//! * A leader grants a read lease only at a time that its *leader lease* covers. A new leader knows
+//!   an upper bound on those times, and assumes that a read lease lasts until [`READ_LEASE`] after
+//!   that bound.
 
 use std::sync::{Arc, Mutex};
 

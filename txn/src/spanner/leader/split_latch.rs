@@ -18,7 +18,8 @@ pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;
 #[derive(Debug, Default)]
 pub(crate) struct SplitLatch {
     latch: Arc<RwLock<()>>,
-    /// The guards of the transactions in doubt.
+    /// A shared guard of `latch` for each transaction that is in doubt (prepared, but not
+    /// resolved).
     holders: Mutex<BTreeMap<TxnId, SharedLatch>>,
 }
 

@@ -97,9 +97,9 @@ impl Term {
             ProposeError::NotLeader { leader } => return context.not_leader(leader),
             ProposeError::Unknown(reason) => reason,
         };
-        // Entries are applied in log order. If the replica stopped because the tablet was dropped
-        // or merged, an entry without a result came after the drop or merge, and had no effect.
-        // Report that the tablet is gone, instead of an unknown outcome.
+        // Raft reports an unknown outcome for proposals that are pending when the replica stops. If
+        // it stopped because the tablet was dropped or merged away, the outcome is known: entries
+        // are applied in order, so a pending one came after the drop or merge, and had no effect.
         let is_closed = context.machine.state().is_some_and(|state| state.retired)
             || context.is_absorbed.load(Ordering::Acquire);
         if is_closed && *context.serving_term.borrow() == Some(self.number) {

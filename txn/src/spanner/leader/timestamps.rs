@@ -66,8 +66,8 @@ impl Timestamps {
         overlapping.map(|(_, (txn, _))| *txn).collect()
     }
 
-    /// Ends the pending state of the write at `at`: it is applied and past its commit wait, or will
-    /// never be applied.
+    /// Stops the write at `at` from blocking reads. Call it once the write is applied and past its
+    /// commit wait, or once it is certain never to be applied.
     pub(crate) fn release(&self, at: Timestamp) {
         let mut allocator = self.allocator();
         allocator.release(at);

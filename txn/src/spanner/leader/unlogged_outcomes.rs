@@ -15,7 +15,8 @@ use crate::sync::lock;
 pub(crate) struct UnloggedOutcome {
     pub(crate) txn: TxnId,
     pub(crate) at: Timestamp,
-    /// Tells the coordinator whether the outcome was applied.
+    /// Tells the coordinator, which runs on the same node, whether the participant has logged and
+    /// applied the outcome.
     pub(crate) applied: oneshot::Sender<bool>,
 }
 

@@ -27,8 +27,9 @@
 //!
 //! # Caveats
 //!
-//! * The table forgets a wounded transaction, and would grant it new locks. Its caller detects the loss
-//!   by [lock epochs](crate::api::LockEpoch).
+//! * The table forgets a wounded transaction, and would grant it new locks. The caller detects that
+//!   the earlier locks were lost by a [lock epoch](crate::api::LockEpoch), a token that changes
+//!   whenever a transaction loses its locks.
 //! * A request examines all range locks that start before its end, and all older waiting requests.
 //!   Releasing locks repeats that scan for each waiting request.
 
@@ -49,7 +50,7 @@ pub enum WaitPolicy {
     None,
 }
 
-/// A request for a lock.
+/// Identifies a lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(u64);
 

@@ -199,7 +199,8 @@ fn check(table: &LockTable) -> Result<(), TestCaseError> {
             prop_assert!(other.owner < lock.owner || pinned, "{lock:?} waits for {other:?}");
         }
     }
-    // The index by key must contain as many locks as the owners' lists.
+    // The table stores each lock twice: by key, and by owner (the source of `held`). The two counts
+    // must agree.
     let indexed: usize = table.keys.values().chain(table.ranges.values()).map(Vec::len).sum();
     prop_assert_eq!(indexed, held.len());
     Ok(())
@@ -260,7 +261,8 @@ proptest! {
             }
             check(&table)?;
         }
-        // Once the pinned transactions have ended, all requests are granted, oldest first.
+        // Check that there is no deadlock. End the pinned (committing) transactions, and then the
+        // others from oldest to youngest. When its turn comes, a transaction must not be waiting.
         let pinned = table.owners.iter().filter(|(_, owner)| owner.pinned);
         for owner in pinned.map(|(owner, _)| *owner).collect::<Vec<_>>() {
             table.release(owner);

@@ -42,8 +42,9 @@ pub(super) async fn complete_merge(
             Err(error @ TxnError::NoSuchTablet { .. }) => {
                 match node.tablet_map.absorber(absorber) {
                     Some(Some(next)) => absorber = next,
-                    // The neighbour is unknown, or its table was dropped. A later round handles
-                    // either case.
+                    // The cached tablet map shows no merge of `absorber`: either its table was
+                    // dropped, or the map does not know yet why it is gone. Give up for now. The
+                    // leader retries its pending reconfigurations periodically.
                     Some(None) | None => return Err(error),
                 }
             }
@@ -58,8 +59,9 @@ pub(super) async fn complete_merge(
         || left.range.end.as_ref() != Some(&right.range.start)
         || wanted.is_some_and(|wanted| wanted != left.generation)
     {
-        // The neighbour has changed or is gone. Any `Absorb` request that is still in flight will
-        // be refused, so thawing is safe.
+        // The neighbour has changed or is gone, so cancel the merge. An `Absorb` request of an
+        // earlier attempt may still be in flight. Thawing is safe nevertheless, because a tablet
+        // refuses an `Absorb` that was built for an older generation of its descriptor.
         return commands::run(tablet, Command::Thaw).await.map(drop);
     }
     tracing::info!(%into, tablet = %right.id, "merging tablets");

@@ -27,8 +27,9 @@ use crate::gateway::system_writes::write_system;
 use crate::sync::lock;
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_delete};
 
-/// A table is *abandoned* if it was dropped while one of its tablets was unavailable. Such a tablet
-/// is removed this long after the DROP, when all commits from before the DROP have expired.
+/// A table is *abandoned* if it was dropped while one of its tablets was unavailable. That tablet
+/// missed the DROP, and is removed this long after it. By then, any commit that began before the
+/// DROP has passed its deadline.
 const ABANDONED: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -84,8 +85,9 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         if node.membership().version == 0 {
             return;
         }
-        // After a crash, the replica's descriptor may be newer than the one in the stored
-        // membership, so add the replica's descriptor to the cached tablet map.
+        // The cached tablet map takes the system tablet's descriptor from the stored membership.
+        // After a crash, the local replica may have a newer descriptor, so give that to the map
+        // too.
         let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
         node.tablet_map.learn(own);
     }
@@ -140,10 +142,10 @@ async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Retires (permanently stops) a tablet whose table was dropped at or below the garbage collection
-/// horizon, or was abandoned (see `ABANDONED`). First waits until all participants have
-/// acknowledged the commits that the tablet coordinated. Nodes then see in the tablet map that the
-/// tablet is gone, and remove their replicas.
+/// Retires (permanently stops) a tablet of a dropped table. It is called once snapshots from before
+/// the DROP can no longer be read, or once the `ABANDONED` delay has passed. First waits until all
+/// participants have acknowledged the commits that the tablet coordinated. Then marks the tablet as
+/// gone in the tablet map, which makes the nodes remove their replicas.
 async fn retire_dropped(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     let id = state.descriptor.id;
     let give_up = node.env().moment().plus(CATCH_UP_TIMEOUT);
@@ -191,7 +193,8 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
         if may_lead && tablet.replica().is_stable(candidate) && is_caught_up(tablet, candidate) {
             tracing::info!(tablet = %tablet.id(), to = %candidate, "transferring leadership");
             let drained = tablet.drain().await;
-            // The successor may have announced its shutdown while the tablet was draining.
+            // `drain` waited for running transactions to finish. Check again that `candidate` has
+            // not announced its shutdown.
             if node.departures.get(candidate).is_none() {
                 tablet.replica().transfer_leader(candidate).await;
             }

@@ -20,11 +20,11 @@ const MAX_LAG: u64 = 100;
 /// How often a waiting reconfiguration checks its condition.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long one reconfiguration step waits for a new replica to catch up, or for participants to
-/// acknowledge decisions.
+/// How long a leader waits for a new replica to catch up. It also limits how long the tablet of a
+/// dropped table waits for participants to acknowledge the commits that it coordinated.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Makes one change to the Raft group's members, towards the target.
+/// Makes one change to the Raft group's members, towards the desired replica set (`state.target`).
 pub(super) async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     let descriptor = &state.descriptor;
     let target = state.target.clone().unwrap_or_else(|| Target::of(descriptor));
@@ -32,7 +32,8 @@ pub(super) async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &Sta
         tablet: descriptor.id,
         reason: error.to_string(),
     };
-    // Finish a joint configuration first, because the target may have changed since it began.
+    // If a joint consensus change is in progress, finish it with the voters that it began with.
+    // `target` may name different voters by now.
     if let Some(voters) = tablet.replica().joint_target() {
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }
@@ -62,7 +63,8 @@ pub(super) async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &Sta
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }
     if leaves {
-        // If no successor is ready, a later round tries again.
+        // Transfer leadership to one of the target's voters. If none is ready, return: this
+        // function is called periodically until the move is complete.
         let is_ready = |to: &NodeId| {
             target.voters.contains(to)
                 && node.departures.get(*to).is_none()
@@ -114,7 +116,7 @@ async fn await_catch_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Re
 pub(crate) fn is_caught_up(tablet: &Tablet, replica: NodeId) -> bool {
     let status = tablet.replica().status();
     let matched = status.matched.get(&replica).copied().unwrap_or(0);
-    // A group's initial state is not in its log, so a replica that has matched nothing still needs
-    // a snapshot.
+    // Require `matched > 0` even if the log is shorter than `MAX_LAG`. A tablet's initial state is
+    // not in its log, so a replica without any entry still needs a Raft snapshot.
     matched > 0 && status.last_index.saturating_sub(matched) <= MAX_LAG
 }

@@ -33,8 +33,8 @@ pub(super) async fn publish_system(node: &Node, descriptor: &TabletDescriptor) -
     .await
 }
 
-/// Writes the descriptor to the tablet map, unless the map has it or a newer one. Retires the
-/// tablet if the map marks it as gone.
+/// Writes the descriptor to the tablet map, unless the map has it or a newer one. If the map marks
+/// the tablet as gone (dropped or merged away), stops the tablet permanently instead.
 pub(super) async fn publish_descriptor(
     node: &Arc<Node>,
     tablet: &Tablet,
@@ -42,8 +42,9 @@ pub(super) async fn publish_descriptor(
 ) -> Result<()> {
     loop {
         match try_publish(node, tablet, state).await {
-            // After a split, the two tablets' updates conflict. Retry at once, because the map has
-            // a gap until both succeed.
+            // After a split, both halves publish at the same time. They can conflict, because the
+            // new tablet reads its parent's row of the map. Retry at once: until both succeed, the
+            // map may have no tablet for some keys.
             Err(TxnError::Conflict) => {}
             done => return done,
         }
@@ -91,8 +92,8 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
             let reason = "its table is being created".to_owned();
             return Err(TxnError::Unavailable { tablet: id, reason });
         }
-        // The parent must be in the map first. Until then, gateways learn of this tablet from the
-        // parent's redirects.
+        // The tablet that this one was split from is not published yet, and must go first. Until
+        // then, gateways learn of this tablet when that parent redirects their requests.
         (None, None | Some(DirectoryRow::Planned { .. })) => {
             return Err(TxnError::Unavailable {
                 tablet: id,

@@ -29,10 +29,10 @@
 //! stays true under any later leader, and a closed timestamp needs no term. It needs no descriptor
 //! generation either:
 //!
-//! * *Split.* If the leader closed t before it applied the split, the new tablet inherits t as a
-//!   lower bound for its write timestamps, and a replica that has not applied the split may serve
-//!   the whole old range. Otherwise i is after the split. The new tablet starts without closed
-//!   timestamps.
+//! * *Split.* If the leader closed t before it applied the split, the new tablet writes only above
+//!   t. A replica that has not applied the split may therefore serve the whole old range at t. If
+//!   the leader closed t afterwards, a replica that has reached i has applied the split too. The
+//!   new tablet starts without closed timestamps.
 //! * *Merge.* The left tablet absorbs the right one's rows at a timestamp m above every timestamp
 //!   that either has assigned or closed. The left tablet closes nothing at or above m before that
 //!   entry is applied. The right tablet is frozen and closes nothing, because its closed timestamp
@@ -96,7 +96,7 @@ pub(crate) struct Closing {
     removed: Vec<TabletId>,
     /// The tablets that join the set or have a new log index.
     added: Vec<(TabletId, u64)>,
-    /// The tablets with closed timestamps of their own.
+    /// The tablets outside the set, each with its own closed timestamp. Unchanged ones are omitted.
     own: Vec<(TabletId, Closed)>,
 }
 
@@ -161,9 +161,9 @@ impl Closing {
 struct Known {
     /// The highest closed timestamp whose log index the replica has applied.
     reached: Option<Closed>,
-    /// A closed timestamp whose index is not applied yet. A closed timestamp with a higher index
-    /// does not replace it. Otherwise the safe time of a replica that always lags would never
-    /// advance.
+    /// A closed timestamp whose index is not applied yet. It is kept even if one with a higher
+    /// index arrives. Otherwise a replica that always lags would never reach the stored index, and
+    /// its safe time would never advance.
     ahead: Option<Closed>,
 }
 

@@ -35,8 +35,8 @@ pub(crate) struct SafeTime {
 /// The nodes with a replica of each tablet, cached by descriptor generation.
 type Locations = BTreeMap<TabletId, (Generation, Vec<NodeId>)>;
 
-/// The update for one peer: the log indexes of tablets that share the common timestamp, and the
-/// closed timestamps of the others.
+/// The update for one peer. Most tablets are closed up to the same timestamp, and the first map has
+/// only their log indexes. The second map has the tablets that are closed up to a different one.
 type Update = (BTreeMap<TabletId, u64>, BTreeMap<TabletId, Closed>);
 
 /// Publishes closed timestamps until the node stops.
@@ -131,8 +131,8 @@ impl SafeTime {
         lock(&self.received).receive(from, closing, applied)
     }
 
-    /// The safe time of a local replica, capped at the present. A read lease can put the uncapped
-    /// value in the future.
+    /// The safe time of a local replica, capped at the present. The cap is needed because the
+    /// leader of a global table's tablet closes timestamps in the future (read leases).
     pub(in crate::spanner) fn in_the_past(&self, node: &Node, tablet: &Tablet) -> Timestamp {
         let (safe, now) = (self.of(tablet), node.clock().now());
         if tablet.machine().is_global() || safe > now.latest {

@@ -2,9 +2,10 @@
 //!
 //! The result depends only on the entry and on earlier entries. A write is refused if
 //!
-//! * the tablet is retired or frozen, or no longer contains the write's keys;
-//! * the write was planned for an older schema version than the table's
-//!   [fence](crate::tablets::fences);
+//! * the tablet has stopped serving (it is retired, or frozen for a merge), or no longer contains
+//!   the write's keys;
+//! * the write was planned for a schema version below the table's [fence](crate::tablets::fences),
+//!   the oldest version that the tablet still accepts;
 //! * its timestamp is not above the last write's, which happens to a deposed leader;
 //! * a key that it inserts exists; or
 //! * its read set has changed. This backward validation (Kung and Robinson, 1981) is used for rows of
@@ -116,7 +117,8 @@ pub(crate) struct Apply<'a> {
     pub(crate) id: TabletId,
     pub(crate) ownership: &'a Ownership,
     pub(crate) state: &'a mut State,
-    /// The data before the command, including the outcomes that are piggybacked on its entry.
+    /// The data just before the command. The same log entry may first resolve earlier transactions,
+    /// and this view includes their writes.
     pub(crate) view: &'a DataSnapshot,
     /// The entry's changes, which are committed atomically.
     pub(crate) batch: &'a mut WriteBatch,
@@ -133,8 +135,8 @@ impl Apply<'_> {
         validate(self.state, &Change { at, schema, mutations }, &ReadSet::default(), self.view)
     }
 
-    /// Writes row versions and raises the schema fences. It skips the keys that a newer replica on this
-    /// node has taken over.
+    /// Writes row versions and raises the schema fences. If this replica lags, some of its keys may
+    /// already belong to another tablet's replica on this node. Writes to those keys are skipped.
     pub(crate) fn write(
         &mut self,
         at: Timestamp,
@@ -152,7 +154,8 @@ impl Apply<'_> {
         self.state.last_write = at.max(self.state.last_write);
     }
 
-    /// Reads a record. An undecodable one stops the replica, which would otherwise diverge.
+    /// Reads a metadata record. Panics if it cannot be decoded, because continuing without it would
+    /// make this replica diverge from the others.
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &[u8]) -> Result<Option<T>, StorageError> {
         Ok(self.view.record(name)?.map(|it| decode(&it).expect("a replica can decode its records")))
     }

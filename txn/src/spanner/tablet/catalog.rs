@@ -74,7 +74,8 @@ pub(crate) async fn renew_lease(
             }
         };
         if until.is_some() || !(waits && is_changing) || env.moment() > deadline {
-            // The version is read after the grant, so any later change must revoke the lease.
+            // Read the version only after granting the lease. Any catalog change that this read
+            // misses will then find the lease, and revoke it.
             return Ok((catalog_version(tablet).await?, until));
         }
         env.sleep(RETRY).await;
@@ -99,9 +100,9 @@ pub(crate) async fn await_silent_holders(
     leader.locks.with_timeout(Duration::MAX, Box::pin(wait)).await
 }
 
-/// Locks `writes` exclusively, and then the catalog's version row in the requested mode. Returns
-/// the lock grant and the catalog version. If the requested mode is exclusive, also ends all
-/// catalog leases, and the grant's timestamp is at or above their last use.
+/// Locks `writes` exclusively, and then the catalog's version row in `lock.mode`. Returns the
+/// lock's `Grant` and the catalog version. If `lock.mode` is exclusive, also ends all catalog
+/// leases. The timestamp in the `Grant` is then at least the highest at which a lease was used.
 pub(crate) async fn lock_version(
     tablet: &Tablet,
     node: &Node,
@@ -117,7 +118,8 @@ pub(crate) async fn lock_version(
             let exclusive = TxnLock { mode: Mode::Exclusive, ..lock };
             lock.held = reads::locked(tablet, exclusive, writes).await?.hold;
         }
-        // Without `wounds`, poll for the lock: a request that does not wait wounds no transaction.
+        // Under wound-wait, a waiting request aborts younger lock holders. If `wounds` is false,
+        // avoid that by polling with requests that do not wait.
         lock.wait = if wounds { wait } else { Duration::ZERO };
         let read = loop {
             match reads::locked(tablet, lock, vec![version_row()]).await {

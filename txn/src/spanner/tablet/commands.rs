@@ -23,8 +23,9 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
         return leader.term.replicate(&command).await;
     }
     let work = async move {
-        // Stop granting read leases, and wait for the last one to end. They must not outlive the
-        // range or the placement for which they were granted.
+        // A read lease promises replicas that the tablet is not written before a future timestamp.
+        // It must not outlive the key range or placement for which it was granted, so stop granting
+        // read leases, and wait for the last one to end.
         let (_suspension, end) = leader.timestamps.read_leases.suspend();
         if end > Timestamp::MIN {
             leader.context.env.sleep(end.since(leader.context.clock.now().latest)).await;
@@ -72,9 +73,9 @@ async fn split_or_freeze(leader: &Leader, command: &Command) -> Outcome {
 pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     let in_order = leader.term.log_order.lock().await;
-    // A merge may raise this tablet's garbage collection horizon to the neighbour's. A participant
-    // logs the writes of a one-entry commit only after the commit, and skips those at or below its
-    // horizon. So refuse the merge while it could make this tablet skip such unlogged writes.
+    // This tablet may have writes that only their coordinator has logged so far (one-entry commit).
+    // When it logs them itself, it skips any at or below its garbage collection horizon. The merge
+    // can raise that horizon to `absorb.horizon`, so refuse it if such writes would be lost.
     if leader.participant().has_unlogged_up_to(absorb.horizon) {
         return Err(context.unavailable("old transactions are in doubt in it"));
     }
@@ -89,7 +90,8 @@ pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     drop(in_order);
     let (protocol, mut phases) = (CommitProtocol::CommitWait, Phases::default());
     let outcome = await_commit(&leader, at, proposal, protocol, &mut phases).await;
-    // This tablet is now the coordinator for the decisions that came from its neighbour.
+    // The merge brought along the neighbour's two-phase commit decision records. Load them, because
+    // this tablet is now the coordinator of those transactions.
     leader.load_decisions()?;
     if outcome.is_ok() {
         context.env.reach(failpoints::MERGED).await;

@@ -81,9 +81,9 @@ impl TabletContext {
         timestamp_policy::wait(protocol, at, &self.env, &*self.clock).await;
     }
 
-    /// Runs `work` in a separate task, so that it finishes even if the request is canceled. A
-    /// proposed entry cannot be withdrawn, so `work` must await the outcome and then release its
-    /// locks and pending timestamps.
+    /// Runs `work` in a separate task, so that it finishes even if the request is canceled. Use it
+    /// for work that proposes a Raft entry. The entry cannot be withdrawn, so some task must await
+    /// its outcome, and then release the locks and unblock the reads that wait for it.
     pub(crate) async fn run_detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,

@@ -44,7 +44,8 @@ pub(crate) struct Tablet {
 /// The part of a replica's state that is local to this node.
 #[derive(Debug)]
 struct Local {
-    /// The descriptor with which the replica was opened. An uninitialized replica has no other.
+    /// The descriptor with which the replica was opened. It is used until the replica has
+    /// replicated state, which may first require a Raft snapshot.
     opened_as: TabletDescriptor,
     /// See [`Tablet::wanted`].
     wanted: Generation,
@@ -87,8 +88,9 @@ impl Tablet {
         applied.unwrap_or_else(|| lock(&self.state).opened_as.clone())
     }
 
-    /// The descriptor generation in which a leader last asked this node to open the replica. The
-    /// replica is removed only on the basis of a later descriptor.
+    /// The generation of the descriptor in a leader's latest request to open this replica.
+    /// Descriptors up to that generation may not list this node yet, so they are no reason to
+    /// remove the replica.
     pub(crate) fn wanted(&self) -> Generation {
         lock(&self.state).wanted
     }
@@ -111,8 +113,9 @@ impl Tablet {
     /// `Leader`.
     pub(super) fn set_leader(&self, leader: Option<Arc<Leader>>) {
         let term = leader.as_ref().map(|leader| leader.term.number);
-        // Update the leader and its term together. A request that saw the new leader with the old
-        // term would stop waiting for the previous leader's commit wait.
+        // Update `leader` and `serving_term` under one lock. Requests in the new `Leader` wait for
+        // the previous leader's writes to become visible. If one saw the old `serving_term`, it
+        // would conclude that the new term had ended, and give up.
         let mut state = lock(&self.state);
         let old = std::mem::replace(&mut state.leader, leader);
         self.context.serving_term.send_replace(term);
@@ -159,8 +162,8 @@ impl Tablet {
         Ok(leader)
     }
 
-    /// [`Self::stable_leader`], but a new transaction waits while the tablet is being drained for a
-    /// leadership transfer.
+    /// [`Self::stable_leader`], but a new transaction waits while the leader is *draining*: letting
+    /// its running transactions finish before a leadership transfer.
     pub(crate) async fn admit(&self, txn: TxnMeta) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.stable_leader().await?;
@@ -171,9 +174,9 @@ impl Tablet {
         }
     }
 
-    /// [`Self::leader`], but a vote for an unknown transaction waits while the tablet is being
-    /// drained. The transaction's commit request will go to the next leader, so the vote must go
-    /// there too.
+    /// [`Self::leader`] for a two-phase commit vote sent to this tablet as coordinator. If the
+    /// leader is draining (see `drain`) and does not know `txn` yet, the vote waits. The
+    /// transaction's commit request will go to the next leader, so the vote must go there too.
     pub(crate) async fn admit_vote(&self, txn: TxnId) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.leader().await?;

@@ -38,7 +38,8 @@ pub(crate) struct TabletMachine {
     ownership: Arc<Ownership>,
     events: UnboundedSender<Event>,
     state: Mutex<States>,
-    /// The stored descriptor generation in which a leader last asked this node to open the replica.
+    /// The generation of the descriptor in a leader's latest request to open this replica, as read
+    /// from disk by `open`. It is the initial value of `Tablet::wanted`.
     pub(crate) wanted: Generation,
 }
 
@@ -88,7 +89,8 @@ impl TabletMachine {
         Some((state.descriptor.generation, state.last_write))
     }
 
-    /// The transactions that have staged chunks in this tablet.
+    /// The transactions that have *staged chunks* in this tablet: parts of a write set that is too
+    /// large for one log entry, stored before the commit and invisible to reads.
     pub(crate) fn staged(&self) -> Vec<TxnId> {
         let versions = lock(&self.state);
         let staged = versions.committed.as_ref().map(|state| state.staged.keys().copied());
@@ -111,8 +113,8 @@ impl TabletMachine {
     }
 
     /// Checks that `view` can serve a follower read of `range` at `at`, and returns the timestamp
-    /// of the tablet's last write in `view`. The check also succeeds during a merge, because a
-    /// frozen tablet has all writes up to its closed timestamp.
+    /// of the tablet's last write in `view`. A tablet that is frozen for a merge passes the check:
+    /// follower reads are at or below its closed timestamp, and it has all writes up to there.
     pub(crate) fn check_view(
         &self,
         view: &DataSnapshot,
@@ -163,14 +165,14 @@ impl TabletMachine {
     /// Fails if garbage collection may have removed versions that a read at `at` needs. Call it
     /// after taking the storage snapshot.
     pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<()> {
-        // The check uses `next`, because the caller's view may include the batch that is being
-        // committed.
+        // `committed` is updated only after a write batch reaches storage, so the caller's snapshot
+        // may be ahead of it. Use `next`, which already includes that batch.
         lock(&self.state).next.as_ref().map_or(Ok(()), |state| state.check_horizon(at))
     }
 
     /// Fails if a read at `at` was planned for an older schema version than the table had then.
     pub(crate) fn check_schema(&self, table: u64, version: u64, at: Timestamp) -> Result<()> {
-        // As in `check_horizon`, the caller's view may include the batch that is being committed.
+        // Use `next` for the same reason as in `check_horizon`.
         lock(&self.state)
             .next
             .as_ref()
