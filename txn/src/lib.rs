@@ -28,7 +28,7 @@
 //! | generation | the version of a tablet's descriptor, which each split, merge or move raises |
 //! | horizon | the garbage collection threshold: reads below it fail |
 //! | schema fence | the oldest schema version of a table that a tablet accepts |
-//! | in doubt | a transaction that has voted in two-phase commit, until its outcome is applied |
+//! | in doubt | a transaction that has voted in two-phase commit, until its outcome is visible |
 //! | leader lease | the time in which one replica may serve as a tablet's leader |
 //! | read lease | the time in which a *global table* is not written, so that all its replicas can serve current reads |
 //! | catalog lease | the time in which the catalog does not change, so that a gateway can use its cached copy |
@@ -43,6 +43,7 @@
 //! | vote (Raft) | a replica's support for a candidate in an election |
 //! | vote (two-phase commit) | a participant's answer to a prepare request |
 //! | vote (Calvin) | a partition's result of validating its share of a transaction |
+//! | release a timestamp | record that its write has finished, so that reads stop waiting for it |
 //! | reserve a timestamp | cover it with the leader lease, so that later leaders start above it |
 //! | reserve a range (Calvin) | delay other writers of the range while a transaction scans it |
 //! | reserve a range (replicas) | claim it on a node for a new replica or an incoming snapshot |

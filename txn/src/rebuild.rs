@@ -48,7 +48,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a node has read all its data without finding damage, it reports itself as intact for this
 /// long.
-const VERIFIED: Duration = Duration::from_mins(1);
+const PASS_TTL: Duration = Duration::from_mins(1);
 
 /// `Node::verify_storage` yields to other tasks after reading this many rows.
 const ROWS_AT_ONCE: usize = 1_024;
@@ -307,7 +307,7 @@ impl RebuildService {
         let mut state = lock(&self.verification);
         match *state {
             _ if node.storage.health().damage().is_some() => return false,
-            Verification::Passed(at) if node.env().moment().since(at) < VERIFIED => return true,
+            Verification::Passed(at) if node.env().moment().since(at) < PASS_TTL => return true,
             Verification::Running => return false,
             Verification::Due | Verification::Passed(_) => *state = Verification::Running,
         }

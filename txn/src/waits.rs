@@ -90,8 +90,9 @@ impl WaitTimes {
         Self { round_trips: self.round_trips.saturating_add(crosses_regions.into()), ..self }
     }
 
-    /// Keeps only the last `limit` of the total wait time. The order of the waits is not recorded,
-    /// so this assumes the order of `Cause::ALL`, which is that of a typical request.
+    /// Shortens the total wait time to at most `limit`, by dropping the earliest waits. The order
+    /// of the waits is not recorded, so this assumes the order of `Cause::ALL`, which is that of a
+    /// typical request.
     fn last(self, mut limit: Duration) -> Self {
         let none = Self { round_trips: self.round_trips, ..Self::default() };
         Cause::ALL.iter().rfold(none, |kept, cause| {

@@ -1,9 +1,9 @@
 //! One replica's part in the [lease](super::lease) of its group, as a voter and as the leader.
 //!
-//! A leader has its lease while a majority of voters *support* it. A voter supports a leader if the
-//! voter has acknowledged that leader, and the voter's node has *promised* to back all leaders on
-//! the leader's node until a given time. The acknowledgement and the promise hold for only one
-//! liveness *epoch* of the leader's node (`raft::liveness`).
+//! A voter *supports* a leader once it has acknowledged that leader's group heartbeat. Separately,
+//! the voter's node *promises* the leader's node that all such support will last until a given
+//! time. A leader has its lease while it has both the support and the promise of a majority. Both
+//! hold for only one liveness *epoch* of the leader's node (`raft::liveness`).
 //!
 //! A leader *reserves* a timestamp by checking that its lease covers the timestamp, and recording
 //! that later leaders must stay above it. [`GroupLease::reserve`] is the only check of whether the

@@ -314,15 +314,15 @@ impl Default for Tenure {
 
 impl Tenure {
     /// Starts serving as the leader of `term`, unless that term's lease was already relinquished.
-    /// `above` is the highest timestamp that earlier leaders may have assigned. Raises
-    /// `highest_reserved` to at least `above`, and returns the result. The leader must assign only
+    /// `prior_max` is the highest timestamp that earlier leaders may have assigned. Raises
+    /// `highest_reserved` to at least `prior_max`, and returns the result. The leader must assign only
     /// greater timestamps.
     ///
     /// Changes nothing if `term` or a later term has already begun.
-    pub fn begin(&mut self, term: u64, above: Timestamp) -> Timestamp {
+    pub fn begin(&mut self, term: u64, prior_max: Timestamp) -> Timestamp {
         if term > self.term {
             (self.term, self.is_serving) = (term, term > self.relinquished_term);
-            self.highest_reserved = self.highest_reserved.max(above);
+            self.highest_reserved = self.highest_reserved.max(prior_max);
         }
         self.highest_reserved
     }

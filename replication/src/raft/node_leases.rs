@@ -68,22 +68,22 @@ impl NodeLeases {
         read(&lock(&self.state).received)
     }
 
-    /// Records a promise that `by` has made for an epoch of this node.
-    pub(super) fn receive(&self, by: NodeId, epoch: Epoch, promise: Promise) {
-        lock(&self.state).received.record(by, epoch, promise);
+    /// Records a promise that `promiser` has made for an epoch of this node.
+    pub(super) fn receive(&self, promiser: NodeId, epoch: Epoch, promise: Promise) {
+        lock(&self.state).received.record(promiser, epoch, promise);
     }
 
-    /// Handles the reply of node `by` to this node's request for a promise. If `until` is `None`,
-    /// `by` refuses all further promises for `epoch`, so this node starts a new epoch.
+    /// Handles the reply of node `promiser` to this node's request for a promise. If `until` is `None`,
+    /// `promiser` refuses all further promises for `epoch`, so this node starts a new epoch.
     pub(super) fn on_reply(
         &self,
-        by: NodeId,
+        promiser: NodeId,
         epoch: Epoch,
         incarnation: Incarnation,
         until: Option<Timestamp>,
     ) {
         match until {
-            Some(until) => self.receive(by, epoch, Promise { life: incarnation, until }),
+            Some(until) => self.receive(promiser, epoch, Promise { life: incarnation, until }),
             None => self.end_epoch(epoch),
         }
     }

@@ -253,9 +253,9 @@ impl Replica {
             is_confirmed.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
         let confirmed = if is_confirmed { self.leader_term() } else { Some(self.confirm().await?) };
         if confirmed == Some(term) {
-            let above = self.group.lease.acquire(&self.instance, term).await;
+            let prior_max = self.group.lease.acquire(&self.instance, term).await;
             if self.leader_term() == Some(term) {
-                return Ok(above);
+                return Ok(prior_max);
             }
         }
         Err(ConfirmError::NotLeader { leader: self.probable_leader() })
@@ -436,8 +436,8 @@ impl Replica {
         self.group.node_leases.detector.contact(member).is_some()
     }
 
-    /// Transfers leadership to `to`, after a short wait for it to catch up. Nothing happens if it
-    /// lags far behind or is not a voter.
+    /// Transfers leadership to the node `to`, after a short wait for it to catch up. Nothing
+    /// happens if it lags far behind or is not a voter.
     pub async fn transfer_leader(&self, to: NodeId) {
         self.handover.await_catch_up(to).await;
         self.handover.transfer(to).await;

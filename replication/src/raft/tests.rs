@@ -20,7 +20,8 @@ use crate::{Members, Position, StateMachine};
 const GROUP: TabletId = TabletId::new(1);
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// Writes a record for each command, so that the command's log position is stored.
+/// A stub state machine. It writes a dummy record for each command, because the applier need not
+/// save its log position after a command that writes nothing.
 #[derive(Debug)]
 struct Machine;
 

@@ -36,8 +36,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long to wait for the next message of a checkpoint.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request for the rows of `range`, from a state in which all inputs up to `through` are
-/// executed.
+/// A request for the rows of `range`, from a state in which all inputs up to the timestamp
+/// `through` are executed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RowsRequest {
     range: KeyRange,

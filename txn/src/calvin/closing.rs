@@ -81,8 +81,8 @@ fn request(node: &Node, index: usize, epoch: Timestamp) {
     });
 }
 
-/// Returns a sequencer's epochs after `after`, for a peer that cannot reach that sequencer's
-/// leader. If `wanted` is not closed yet, asks the leader to close it.
+/// Returns a sequencer's epochs later than the timestamp `after`, for a peer that cannot reach that
+/// sequencer's leader. If `wanted` is not closed yet, asks the leader to close it.
 pub(super) fn closed_after(
     node: &Node,
     index: usize,

@@ -75,7 +75,7 @@ fn truncation_record(sequencer: usize) -> Vec<u8> {
     [&records(sequencer)[..], b"floor"].concat()
 }
 
-/// The stored non-empty epochs of a sequencer, up to `through`.
+/// The stored non-empty epochs of a sequencer, up to the timestamp `through`.
 fn stored_epochs(
     view: &DataSnapshot,
     sequencer: usize,
@@ -117,8 +117,8 @@ pub(super) fn input_at(
     Ok(inputs_of(view, sequencer, epoch)?.and_then(|inputs| inputs.into_iter().nth(index)))
 }
 
-/// Deletes a sequencer's epochs up to `through` in `batch`, and records the timestamp of the last
-/// deleted input.
+/// Deletes a sequencer's epochs up to the timestamp `through` in `batch`, and records the timestamp
+/// of the last deleted input.
 pub(super) fn truncate(
     view: &DataSnapshot,
     calendar: Calendar,
@@ -189,9 +189,9 @@ impl Log {
         lock(&self.heads).committed
     }
 
-    /// The non-empty epochs after `after`, followed by a marker without inputs for the last closed
-    /// epoch. The list ends early if it exceeds `MAX_RESPONSE_BYTES`. It is empty if this node has
-    /// already deleted an epoch after `after`.
+    /// The non-empty epochs later than the timestamp `after`, followed by a marker without inputs
+    /// for the last closed epoch. The list ends early if it exceeds `MAX_RESPONSE_BYTES`. It is
+    /// empty if this node has already deleted an epoch later than the timestamp `after`.
     pub(super) fn closed_after(&self, data: &DataStore, after: Timestamp) -> Result<Closed> {
         // Read the last closed epoch first, so that the snapshot has every epoch up to that one.
         let last = self.head().closed;

@@ -3,10 +3,9 @@
 //!
 //! Rows are versioned, so later inputs never affect a read. A read waits only for the earlier
 //! inputs that may write its keys. The [`Schedule`] knows these writers once all earlier inputs
-//! have requested their locks. A stored procedure that runs again at its position in the order also
-//! reads this way. It therefore waits only for conflicting inputs, even when it reads from another
-//! partition (Thomson et al., section 3.2). Reads cannot deadlock, because they only wait for
-//! earlier inputs.
+//! have requested their locks. Reads cannot deadlock, because they only wait for earlier inputs.
+//! The rule applies to the reads of clients and to those of stored procedures that the executor
+//! runs, on any partition (Thomson et al., section 3.2).
 
 use std::collections::BTreeMap;
 

@@ -28,11 +28,11 @@ const AVOIDED: Duration = Duration::from_secs(10);
 pub(super) enum Request {
     /// A request that only the leader of the sequencer `group` can serve.
     Sequencer { group: TabletId, ask: SequencerRequest },
-    /// Return the epochs after `after` that sequencer `index` has closed, with their inputs. The
-    /// sender's execution is blocked until it has the epochs up to `wanted`.
+    /// Return the epochs later than the timestamp `after` that sequencer `index` has closed, with
+    /// their inputs. The sender's execution is blocked until it has the epochs up to `wanted`.
     Epochs { index: usize, after: Timestamp, wanted: Timestamp },
-    /// Reports that a node has durably executed all inputs up to `through`, with this digest of
-    /// their results.
+    /// Reports that a node has durably executed all inputs up to the timestamp `through`, with this
+    /// digest of their results.
     Executed { from: NodeId, through: Timestamp, digest: u64 },
     /// Respond once the receiver has executed all inputs up to this timestamp.
     Reach(Timestamp),
@@ -57,8 +57,8 @@ pub(crate) enum SequencerRequest {
 pub(super) enum PartitionRequest {
     /// Return the partition's vote (its validation result) on the input with this timestamp.
     Vote(Timestamp, Round),
-    /// Return whether these ranges have no writes after the first timestamp and up to the second.
-    Unchanged(Vec<KeyRange>, Timestamp, Timestamp),
+    /// Return whether these ranges have no writes with a timestamp in `(since, until]`.
+    Unchanged { ranges: Vec<KeyRange>, since: Timestamp, until: Timestamp },
 }
 
 pub(crate) const SERVICE: ServiceName = "calvin";

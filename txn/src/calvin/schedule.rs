@@ -1,4 +1,4 @@
-//! The deterministic lock manager (Thomson et al., section 3.4): a pure state machine.
+//! The deterministic lock manager (Thomson et al., section 3): a pure state machine.
 //!
 //! *Inputs* (transactions and maintenance tasks) request all their locks at once, in the global
 //! order. An input gets them when every earlier input that conflicts with it has finished.
@@ -45,7 +45,7 @@ impl Schedule {
         on_keys.chain(on_ranges.map(|(at, _)| *at))
     }
 
-    /// The last unfinished input up to `through` that may write to these ranges.
+    /// The last unfinished input up to the timestamp `through` that may write to these ranges.
     pub(super) fn last_writer(&self, ranges: &[KeyRange], through: Timestamp) -> Option<Timestamp> {
         let writers = ranges.iter().flat_map(|range| self.conflicts(range, false));
         writers.filter(|writer| *writer <= through).max()

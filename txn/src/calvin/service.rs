@@ -131,7 +131,7 @@ async fn answer_question(calvin: &Calvin, question: &[u8]) -> Result<Vec<u8>> {
     calvin.env.work(Work::Request).await;
     match decode(question)? {
         PartitionRequest::Vote(at, round) => encode(&own_vote(calvin, at, round).await),
-        PartitionRequest::Unchanged(ranges, since, until) => {
+        PartitionRequest::Unchanged { ranges, since, until } => {
             encode(&snapshots::is_unchanged_locally(calvin, &ranges, since, until).await)
         }
     }

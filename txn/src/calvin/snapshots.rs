@@ -147,7 +147,8 @@ pub(super) async fn is_unchanged_between(
     }
     let asked = parts.into_iter().map(async |(holders, ranges)| {
         let asked = |peer| {
-            let question = PartitionRequest::Unchanged(ranges.clone(), since, now);
+            let question =
+                PartitionRequest::Unchanged { ranges: ranges.clone(), since, until: now };
             async move { votes::ask_peer(calvin, peer, &question).await }
         };
         routing::at_copies(node, &holders, asked).await

@@ -27,10 +27,10 @@ pub(super) fn read_set(txn: &Transaction) -> Change {
 
 /// Fails if any acknowledged commit has changed what the transaction has read.
 pub(super) async fn check_snapshot(txn: &Transaction) -> Result<()> {
-    // `is_fixed` means that the executor is running a stored procedure call again at its position
-    // in the global order. Reads at that position cannot be stale, so they need no check.
-    let is_fixed = txn.state().read.is_fixed;
-    if is_fixed || snapshots::is_unchanged(&txn.node, &read_set(txn)).await? {
+    // In a re-execution, the executor runs a stored procedure call again at its position in the
+    // global order. Reads at that position cannot be stale, so they need no check.
+    let is_reexecution = txn.state().read.is_reexecution;
+    if is_reexecution || snapshots::is_unchanged(&txn.node, &read_set(txn)).await? {
         return Ok(());
     }
     Err(TxnError::Conflict)

@@ -149,12 +149,12 @@ struct Comparison<'n> {
 }
 
 impl Comparison<'_> {
-    /// Compares the replicas of a tablet within the key range `rest`, piece by piece. `None` if the
+    /// Compares the replicas of a tablet within the key range `remaining`, piece by piece. `None` if the
     /// tablet was split, merged or moved meanwhile.
     async fn tablet(
         &mut self,
         tablet: &TabletDescriptor,
-        mut rest: KeyRange,
+        mut remaining: KeyRange,
     ) -> Result<Option<Vec<ReplicaCheck>>> {
         let mut asked: BTreeSet<NodeId> = match self.node.engine.reads.route(tablet.id) {
             Route::Copies(nodes) => nodes.into_iter().collect(),
@@ -162,7 +162,7 @@ impl Comparison<'_> {
         };
         let new = |node| ReplicaCheck { tablet: tablet.id, node, rows: 0, verdict: Verdict::Same };
         let mut checks: BTreeMap<_, _> = asked.iter().map(|node| (*node, new(*node))).collect();
-        let (mut piece, mut digests) = (rest.clone(), BTreeMap::new());
+        let (mut piece, mut digests) = (remaining.clone(), BTreeMap::new());
         while !asked.is_empty() {
             let missing = asked.iter().filter(|node| !digests.contains_key(*node));
             let answers: Vec<_> = missing.map(|node| self.ask(*node, tablet.id, &piece)).collect();
@@ -189,10 +189,10 @@ impl Comparison<'_> {
             }
             compare_digests(&mut checks, &piece, &std::mem::take(&mut digests));
             match piece.end {
-                Some(end) if rest.contains(&end) => rest.start = end,
+                Some(end) if remaining.contains(&end) => remaining.start = end,
                 _ => break,
             }
-            piece = rest.clone();
+            piece = remaining.clone();
         }
         Ok(Some(checks.into_values().collect()))
     }
@@ -269,13 +269,13 @@ pub(super) async fn compare_replicas(
     let _reading = node.readers().read_at(at);
     node.refresh_directory().await?;
     let mut comparison = Comparison { node, at, down: BTreeMap::new() };
-    let (mut rest, mut found) = (range.clone(), Vec::new());
-    while let Some(tablet) = node.tablets(&rest).await?.into_iter().next() {
-        let part = tablet.range.intersect(&rest);
+    let (mut remaining, mut found) = (range.clone(), Vec::new());
+    while let Some(tablet) = node.tablets(&remaining).await?.into_iter().next() {
+        let part = tablet.range.intersect(&remaining);
         let Some(checks) = comparison.tablet(&tablet, part).await? else { continue };
         found.extend(checks);
         match tablet.range.end {
-            Some(end) if rest.contains(&end) => rest.start = end,
+            Some(end) if remaining.contains(&end) => remaining.start = end,
             _ => break,
         }
     }

@@ -225,9 +225,9 @@ async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<()> {
     Ok(())
 }
 
-/// Whether all transactions that began at or before `before` have released their locks in the
-/// tables that still exist. Returns false if a tablet of such a table has no leader in `reports`,
-/// because that tablet's locks are unknown.
+/// Whether all transactions that began no later than the timestamp `before` have released their
+/// locks in the tables that still exist. Returns false if a tablet of such a table has no leader in
+/// `reports`, because that tablet's locks are unknown.
 async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool> {
     let led: BTreeSet<TabletId> =
         reports.values().flat_map(|it| &it.groups).map(|it| it.descriptor.id).collect();

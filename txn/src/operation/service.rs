@@ -59,8 +59,9 @@ async fn report(node: &Node, newer: Option<Membership>) -> Result<Report> {
     let is_asked = membership.members().any(|it| it.state == NodeState::Decommissioning);
     let has_caught_up = is_asked && node.engine.relocation.has_caught_up(node).await;
     if is_asked {
-        // The controller may remove the decommissioning node on the strength of this report. Flush
-        // first, so that a power loss cannot undo the rows and membership reported here.
+        // This report says which membership version this node has and, under Calvin, whether it has
+        // copied all rows of its partition. The controller may then remove the decommissioning
+        // node, so both must be on disk first.
         node.flush().await?;
     }
     Ok(Report {

@@ -55,12 +55,12 @@ pub(crate) enum Command {
     /// If `StageChunk` stored the writes, committing takes one `Resolve` entry for each chunk.
     Resolve { txn: TxnId, commit: Option<Timestamp> },
     /// A coordinator's decision, with the writes to its own tablet. If `StageChunk` stored those
-    /// writes, `rest` records them as prepared, and later `Resolve` entries apply them.
+    /// writes, `prepared_part` records them as prepared, and later `Resolve` entries apply them.
     Decide {
         decided: Decided,
         schema: Vec<(u64, u64)>,
         mutations: Vec<Mutation>,
-        rest: Option<Prepared>,
+        prepared_part: Option<Prepared>,
     },
     /// Delete the coordinator's decision records for `txns`.
     Forget { txns: Vec<TxnId> },
@@ -166,7 +166,7 @@ impl Command {
                 mutations
             }
             Self::Prepare(Prepared { mutations, staged: None, alters: false, .. })
-            | Self::Decide { mutations, rest: None, .. }
+            | Self::Decide { mutations, prepared_part: None, .. }
             | Self::DecideForAll { mutations, .. } => mutations,
             _ => return true,
         };

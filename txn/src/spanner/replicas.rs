@@ -240,8 +240,9 @@ pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
     let own = tablet.machine().state().map(|state| state.descriptor);
     let latest = match id {
-        // For the system tablet, use only the descriptor in the cluster membership. At startup, a
-        // node creates a replica if that descriptor lists it, which would undo an earlier removal.
+        // Keep the system tablet's replica until the descriptor in the cluster membership stops
+        // listing this node. If the replica were removed sooner, a restart could recreate it from
+        // that descriptor.
         SYSTEM_TABLET => node.membership().system.clone(),
         _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
     };

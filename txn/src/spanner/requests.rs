@@ -192,18 +192,19 @@ pub(crate) enum CatalogRequest {
     /// set, first wait briefly for a catalog change in progress to finish.
     Renew { holder: HolderId, waits: bool },
     /// Wait until each unresponsive gateway answers or its catalog lease expires. Return the
-    /// catalog version.
+    /// catalog version. `from` is the requesting gateway, which is not waited for.
     AwaitSilent { from: HolderId },
-    /// Lock `writes` and the catalog's version row, and return the version.
-    Lock { lock: TxnLock, writes: Vec<KeyRange>, wounds: bool },
+    /// Lock `writes` and the catalog's version row, and return the version. Only with `may_wound`
+    /// does the request abort younger transactions that hold the version row.
+    Lock { lock: TxnLock, writes: Vec<KeyRange>, may_wound: bool },
     /// To a gateway with a catalog lease: respond, to show that the gateway is reachable. If
     /// `revokes` is set, also give up the lease. The response is the highest timestamp at which the
     /// lease was used, or `None` if the gateway has not given it up.
     Ping { holder: HolderId, revokes: bool },
-    /// From a coordinator to a gateway: `txn` must commit at a timestamp greater than `above`.
+    /// From a coordinator to a gateway: `txn` must commit at a timestamp greater than `lower_bound`.
     /// Check that the catalog entries that it used are still valid, and return a new range of
     /// allowed commit timestamps.
-    Extend { txn: TxnId, above: Timestamp },
+    Extend { txn: TxnId, lower_bound: Timestamp },
 }
 
 /// One chunk of [staged writes](super::commit::staged): writes that are too large for one log

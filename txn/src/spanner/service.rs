@@ -107,15 +107,15 @@ async fn serve_catalog(node: &Node, request: CatalogRequest) -> Result<Bytes> {
     let (own, system) = (&node.spanner().catalog, node.tablet(SYSTEM_TABLET));
     Ok(match request {
         CatalogRequest::Ping { holder, revokes } => answer(own.answer(node, holder, revokes).await),
-        CatalogRequest::Extend { txn, above } => answer(own.extend(txn, above).await),
+        CatalogRequest::Extend { txn, lower_bound } => answer(own.extend(txn, lower_bound).await),
         CatalogRequest::Renew { holder, waits } => {
             answer(catalog::renew_lease(&system?, holder, waits).await)
         }
         CatalogRequest::AwaitSilent { from } => {
             answer(catalog::await_silent_holders(&system?, node, from).await)
         }
-        CatalogRequest::Lock { lock, writes, wounds } => {
-            answer(catalog::lock_version(&system?, node, lock, writes, wounds).await)
+        CatalogRequest::Lock { lock, writes, may_wound } => {
+            answer(catalog::lock_version(&system?, node, lock, writes, may_wound).await)
         }
     })
 }

@@ -48,7 +48,7 @@ pub struct NodeRecord {
     pub region: String,
     /// How to reach it.
     pub contact: Contact,
-    /// Whether it belongs to the cluster.
+    /// Whether the node is active, being decommissioned, or removed.
     pub state: NodeState,
     /// Whether it has been unresponsive for so long that its replicas are recreated on other nodes.
     pub is_away: bool,

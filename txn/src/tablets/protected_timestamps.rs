@@ -1,10 +1,10 @@
 //! Protected timestamps: a running read protects its snapshot from MVCC garbage collection.
 //!
-//! Spanner refuses reads older than the retention period (Corbett et al., OSDI 2012, section
-//! 4.1.4). Here, as in PostgreSQL, a read or read-only transaction that began within that period
-//! can finish, even if its table is dropped meanwhile. The protection ends after [`LONGEST_READ`]
-//! retention periods, so that a forgotten session cannot fill the disks. The read may then fail
-//! with [`TxnError::TooOld`](crate::TxnError::TooOld).
+//! Spanner refuses reads older than the retention period. Here, as in PostgreSQL, a read or
+//! read-only transaction that began within that period can finish, even if its table is dropped
+//! meanwhile. The protection ends after [`LONGEST_READ`] retention periods, so that a forgotten
+//! session cannot fill the disks. The read may then fail with
+//! [`TxnError::TooOld`](crate::TxnError::TooOld).
 //!
 //! Each gateway registers its running reads in [`Readers`]. A node that wants to collect versions
 //! *first* chooses a horizon h, one retention period below `TT.now().earliest`. It *then* asks all

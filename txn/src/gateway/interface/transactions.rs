@@ -9,8 +9,8 @@ use crate::gateway::Node;
 use crate::gateway::transaction::{self, Transaction, validation};
 
 impl Node {
-    /// Begins a transaction whose commit timestamp will be above `after`. A retry passes the `age`
-    /// of its first attempt, to keep its wound-wait priority.
+    /// Begins a transaction whose commit timestamp will be greater than the timestamp `after`. A
+    /// retry passes the `age` of its first attempt, to keep its wound-wait priority.
     pub fn begin(
         self: &Arc<Self>,
         age: Option<Age>,
@@ -49,7 +49,7 @@ impl Node {
         self.engine.catalog.recent_catalog_version(self, privileges)
     }
 
-    /// A catalog version that includes every change that was acknowledged before `since`.
+    /// A catalog version that includes every change that was acknowledged before the time `since`.
     ///
     /// # Errors
     /// When the system tablet or a Calvin sequencer is unavailable.

@@ -75,7 +75,7 @@ impl Transaction {
                 }
             }
         }
-        if self.state().read.is_fixed {
+        if self.state().read.is_reexecution {
             // Calvin is re-executing a stored procedure, which must have the same outcome on all
             // nodes. `Conflict` would count as that outcome, but this routing failure is local to
             // one node. Report `Unavailable` instead.

@@ -92,7 +92,7 @@ pub(crate) struct OptimisticReads {
     pub(super) at: Option<Reading>,
     /// Whether this transaction is a *re-execution*: Calvin is running a stored procedure call
     /// again because the first run's reads have changed. The snapshot `at` must then not move.
-    pub(crate) is_fixed: bool,
+    pub(crate) is_reexecution: bool,
     pub(crate) ranges: ReadRanges,
     /// The new schema version of each table that the transaction alters.
     pub(crate) raised: BTreeMap<u64, u64>,

@@ -78,7 +78,7 @@ impl Transaction {
     #[must_use]
     pub fn read_error(&self, error: TxnError) -> TxnError {
         match error {
-            TxnError::TooOld { .. } if !self.state().read.is_fixed => TxnError::Conflict,
+            TxnError::TooOld { .. } if !self.state().read.is_reexecution => TxnError::Conflict,
             error => error,
         }
     }
@@ -117,7 +117,7 @@ pub(crate) fn begin_at(node: &Arc<Node>, at: Timestamp) -> Result<Transaction> {
     let txn = node.begin(None, CommitProtocol::Calvin, Timestamp::MIN);
     {
         let read = &mut txn.state().read;
-        (read.at, read.is_fixed) = (Some(node.readers().read_at(at)), true);
+        (read.at, read.is_reexecution) = (Some(node.readers().read_at(at)), true);
     }
     Ok(txn)
 }

@@ -106,8 +106,8 @@ async fn lock_catalog(
         // The version row is normally locked last, so waiting for its lock cannot deadlock. But a
         // transaction can lock the row early, when its many key locks are escalated to one range
         // lock. Therefore fall back to wound-wait after a long wait.
-        let wounds = locking.waited() > 2 * LEASE_LENGTH;
-        Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
+        let may_wound = locking.waited() > 2 * LEASE_LENGTH;
+        Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), may_wound })
     };
     let version = ask_locked(txn, &locking, request).await?;
 

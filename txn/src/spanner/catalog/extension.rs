@@ -28,9 +28,14 @@ const WINDOW: Duration = Duration::from_millis(200);
 
 impl Window {
     /// Called by the coordinator to ask the gateway for a new window, with timestamps greater than
-    /// `above`.
-    pub(crate) async fn extend(self, node: &Node, txn: TxnId, above: Timestamp) -> Result<Self> {
-        let request = Request::Catalog(CatalogRequest::Extend { txn, above });
+    /// `lower_bound`.
+    pub(crate) async fn extend(
+        self,
+        node: &Node,
+        txn: TxnId,
+        lower_bound: Timestamp,
+    ) -> Result<Self> {
+        let request = Request::Catalog(CatalogRequest::Extend { txn, lower_bound });
         ask(node, self.gateway, SYSTEM_TABLET, request, Effect::Repeatable).await
     }
 }
@@ -47,8 +52,8 @@ pub(crate) async fn commit_in_windows<'t, F: Future<Output = Result<Committed>>>
     let mut requests = txn.node.spanner().catalog.listen(txn.id());
     let (window, mut pins) = (open_window(txn, &mut first), vec![first]);
     let extend = async {
-        while let Some((above, reply)) = requests.recv().await {
-            txn.commit_after(above);
+        while let Some((lower_bound, reply)) = requests.recv().await {
+            txn.commit_after(lower_bound);
             let window = Box::pin(pin_catalog(txn)).await.and_then(|next| {
                 let mut next = next.ok_or(TxnError::Conflict)?;
                 let window = open_window(txn, &mut next);

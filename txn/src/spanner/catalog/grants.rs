@@ -55,10 +55,10 @@ pub(crate) enum Step {
 }
 
 impl Grants {
-    /// The state of a new leader. Its predecessors may have granted leases at any time up to
-    /// `above`.
-    pub(crate) fn inherited(above: Timestamp) -> Self {
-        Self { inherited: Some(above.plus(LEASE_LENGTH)), ..Self::default() }
+    /// The state of a new leader. `prior_max` is the latest time at which an earlier leader could
+    /// have granted a catalog lease. Such a lease may last until `prior_max + LEASE_LENGTH`.
+    pub(crate) fn inherited(prior_max: Timestamp) -> Self {
+        Self { inherited: Some(prior_max.plus(LEASE_LENGTH)), ..Self::default() }
     }
 
     /// Grants or renews a lease, and returns its end. `is_changing` says that a transaction has

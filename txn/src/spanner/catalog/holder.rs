@@ -141,10 +141,10 @@ impl LeaseHolder {
 
     /// Passes a coordinator's request for a later window to the transaction. Fails if the
     /// transaction no longer waits for its commit.
-    pub(crate) async fn extend(&self, txn: TxnId, above: Timestamp) -> Result<Window> {
+    pub(crate) async fn extend(&self, txn: TxnId, lower_bound: Timestamp) -> Result<Window> {
         let (reply, window) = oneshot::channel();
         let commit = lock(&self.commits).get(&txn).cloned().ok_or(TxnError::Conflict)?;
-        commit.send((above, reply)).map_err(|_| TxnError::Conflict)?;
+        commit.send((lower_bound, reply)).map_err(|_| TxnError::Conflict)?;
         window.await.unwrap_or(Err(TxnError::Conflict))
     }
 

@@ -82,18 +82,19 @@ pub(crate) struct CatalogLeases {
 }
 
 impl Leader {
-    /// `above` is the highest timestamp that earlier leaders may have used.
-    pub(crate) fn new(context: &Arc<TabletContext>, term: u64, above: Timestamp) -> Self {
+    /// `prior_max` is the highest timestamp that earlier leaders may have used.
+    pub(crate) fn new(context: &Arc<TabletContext>, term: u64, prior_max: Timestamp) -> Self {
         Self {
             context: Arc::clone(context),
             term: Term::new(Arc::clone(context), term),
-            timestamps: Timestamps::new(Arc::clone(context), term, above),
+            timestamps: Timestamps::new(Arc::clone(context), term, prior_max),
             locks: Locks::new(Arc::clone(&context.env), context.env.random()),
             split_latch: SplitLatch::default(),
             coordinator: CoordinatorDriver::default(),
             unlogged_outcomes: UnloggedOutcomes::default(),
             deliveries: Deliveries::default(),
-            catalog_leases: CatalogLeases { grants: Grants::inherited(above), writer: None }.into(),
+            catalog_leases: CatalogLeases { grants: Grants::inherited(prior_max), writer: None }
+                .into(),
             participant: Mutex::default(),
             admission: Admission::default(),
         }
@@ -146,7 +147,7 @@ impl Leader {
     fn report_blockers(&self) {
         for txn in self.locks.new_wound_requests() {
             let local = self.coordinator.with(|it| it.is_undecided(txn)).then_some(self.context.id);
-            if let Some(coordinator) = local.or_else(|| self.participant().undecided_at(txn)) {
+            if let Some(coordinator) = local.or_else(|| self.participant().coordinator_of(txn)) {
                 let contention = Contention::BlocksOlder;
                 self.context.machine.report(Event::Contended { coordinator, txn, contention });
             }

@@ -49,9 +49,9 @@ struct State {
 
 impl ReadLeases {
     /// The state of a new leader. Earlier leaders may have granted a read lease at any time up to
-    /// `above`, so one may last until `above + READ_LEASE`.
-    pub(super) fn inherited(above: Timestamp) -> Self {
-        Self(State { end: above.plus(READ_LEASE), ..State::default() }.into())
+    /// `prior_max`, so one may last until `prior_max + READ_LEASE`.
+    pub(super) fn inherited(prior_max: Timestamp) -> Self {
+        Self(State { end: prior_max.plus(READ_LEASE), ..State::default() }.into())
     }
 
     /// Stops granting leases for a while, because a write arrives at `now`. Returns the end of the

@@ -32,14 +32,14 @@ pub(crate) struct Timestamps {
 }
 
 impl Timestamps {
-    /// `above` is the highest timestamp that earlier leaders may have used.
-    pub(super) fn new(context: Arc<TabletContext>, term: u64, above: Timestamp) -> Self {
+    /// `prior_max` is the highest timestamp that earlier leaders may have used.
+    pub(super) fn new(context: Arc<TabletContext>, term: u64, prior_max: Timestamp) -> Self {
         let inherited = context.machine.last_write();
         let mut allocator = TabletTimestamps::new(inherited, context.clock.now().earliest);
-        allocator.raise_high_water_mark(above);
+        allocator.raise_high_water_mark(prior_max);
         let is_global = context.machine.is_global();
         let read_leases =
-            if is_global { ReadLeases::inherited(above) } else { ReadLeases::default() };
+            if is_global { ReadLeases::inherited(prior_max) } else { ReadLeases::default() };
         let (allocator, (pending, changed)) = (allocator.into(), Default::default());
         Self { context, term, inherited, read_leases, allocator, pending, changed }
     }

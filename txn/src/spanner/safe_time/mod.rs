@@ -20,7 +20,8 @@
 //!
 //! The leader (`reads::close_timestamp`) chooses t
 //!
-//! * below `TT.now().earliest`, so that t delays no later commit;
+//! * below `TT.now().earliest`, so that t delays no later commit (except in global tables, whose
+//!   read leases close future timestamps);
 //! * below every assigned timestamp whose write is not applied yet, and below the prepare timestamp
 //!   of every transaction in doubt;
 //! * within its leader lease, so that later leaders start above t.

@@ -108,7 +108,7 @@ pub(crate) async fn lock_version(
     node: &Node,
     mut lock: TxnLock,
     writes: Vec<KeyRange>,
-    wounds: bool,
+    may_wound: bool,
 ) -> Result<(Grant, CatalogVersion)> {
     let (env, wait) = (&tablet.context.env, lock.wait);
     let (leader, asked) = (tablet.leader().await?, env.moment());
@@ -118,9 +118,9 @@ pub(crate) async fn lock_version(
             let exclusive = TxnLock { mode: Mode::Exclusive, ..lock };
             lock.held = reads::locked(tablet, exclusive, writes).await?.hold;
         }
-        // Under wound-wait, a waiting request aborts younger lock holders. If `wounds` is false,
+        // Under wound-wait, a waiting request aborts younger lock holders. If `may_wound` is false,
         // avoid that by polling with requests that do not wait.
-        lock.wait = if wounds { wait } else { Duration::ZERO };
+        lock.wait = if may_wound { wait } else { Duration::ZERO };
         let read = loop {
             match reads::locked(tablet, lock, vec![version_row()]).await {
                 Err(TxnError::Locked) => env.sleep(RETRY).await,

@@ -132,7 +132,7 @@ impl State {
     }
 
     /// Fails while any transaction is prepared in the tablet.
-    pub(crate) fn check_prepared(&self) -> Result<()> {
+    pub(crate) fn check_unprepared(&self) -> Result<()> {
         if self.prepared == 0 {
             return Ok(());
         }

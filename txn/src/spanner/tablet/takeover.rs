@@ -31,16 +31,16 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
         seen = current;
         tablet.set_leader(None);
         let Some(term) = current else { continue };
-        let above = loop {
+        let prior_max = loop {
             match catch_up(context, term).await {
-                Some(above) => break above,
+                Some(prior_max) => break prior_max,
                 None if context.replica.leader_term() != seen => continue 'terms,
                 None => context.env.sleep(RETRY).await,
             }
         };
         context.env.reach(failpoints::NEW_LEADER).await;
         warn_of_future_write(context);
-        let leader = Arc::new(Leader::new(context, term, above));
+        let leader = Arc::new(Leader::new(context, term, prior_max));
         leader.timestamps.allocator().raise_high_water_mark(parent_mark);
         if let Err(error) = recover_transactions(&leader) {
             tracing::error!(tablet = %context.id, %error, "could not recover prepared transactions");
@@ -65,10 +65,10 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
 /// but that this tablet has not logged yet (see `commit::one_entry`). Returns the highest timestamp
 /// that earlier leaders may have used, or `None` if a step fails or the term ends first.
 async fn catch_up(context: &TabletContext, term: u64) -> Option<Timestamp> {
-    let above = context.replica.start_term(term).await.ok()?;
+    let prior_max = context.replica.start_term(term).await.ok()?;
     let ended = std::pin::pin!(context.replica.leadership_changed(Some(term)));
     match select(Box::pin(recall_links(context, term)), ended).await {
-        Either::Left((recalled, _)) => recalled.ok().map(|()| above),
+        Either::Left((recalled, _)) => recalled.ok().map(|()| prior_max),
         Either::Right(_) => None,
     }
 }

@@ -238,7 +238,8 @@ impl Coordinator {
         self.evaluate(txn)
     }
 
-    /// Aborts a transaction that blocks an older one or was canceled, unless all its votes are in.
+    /// Aborts a transaction that blocks an older one or was canceled. Does nothing if the
+    /// transaction can already commit: all votes are in, and it has its locks in this tablet.
     pub(crate) fn wound(&mut self, txn: TxnId) -> Option<Effect> {
         self.voting.get_mut(&txn)?.is_wounded = true;
         self.evaluate(txn)

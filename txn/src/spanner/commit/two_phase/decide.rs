@@ -122,7 +122,7 @@ impl<'a> Attempt<'a> {
         // 2. Choose the commit timestamp, and log the decision with the coordinator's own writes.
         let (at, in_order) = self.choose_timestamp(&request, agreed).await?;
         let (decided, entry) = decision_entry(request, at, carried);
-        if let Command::Decide { rest: Some(staged), .. } = &entry
+        if let Command::Decide { prepared_part: Some(staged), .. } = &entry
             && let Some(latch) = latch.take()
         {
             leader.mark_in_doubt(txn, InDoubt::logged(staged, env.moment()), latch);
@@ -267,14 +267,14 @@ fn decision_entry(request: Commit, at: Timestamp, carried: Vec<Carried>) -> (Dec
     let Part { tablet: coordinator, txn, schema, mutations, staged, alters, .. } = part;
     // Staged writes were sent earlier in chunks, and are applied by entries that follow the
     // decision. Until then the coordinator keeps a prepare record for them, as a participant would.
-    let rest = staged.is_some().then(|| {
+    let prepared_part = staged.is_some().then(|| {
         let (anchor, (schema, mutations, locks)) = (anchor.clone(), Default::default());
         Prepared { txn, min: at, coordinator, anchor, schema, mutations, staged, alters, locks }
     });
     let record = Decided { txn: txn.id, anchor, commit: Some(at), participants, protocol, expires };
     let decided = record.clone();
     match carried.is_empty() {
-        true => (record, Command::Decide { decided, schema, mutations, rest }),
+        true => (record, Command::Decide { decided, schema, mutations, prepared_part }),
         false => (record, Command::DecideForAll { decided, schema, mutations, carried }),
     }
 }
@@ -321,7 +321,7 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     let expires = clock.now().latest.plus(longest);
     let (participants, protocol, schema, mutations) = Default::default();
     let abort = Decided { txn, anchor, commit: None, participants, protocol, expires };
-    let entry = Command::Decide { decided: abort.clone(), schema, mutations, rest: None };
+    let entry = Command::Decide { decided: abort.clone(), schema, mutations, prepared_part: None };
     match leader.term.replicate(&entry).await {
         // A concurrent commit has reached the log first, and may still be in commit wait.
         Ok(at) => {

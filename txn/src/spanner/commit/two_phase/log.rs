@@ -57,14 +57,14 @@ pub(crate) fn resolve(
 /// abort instead if they fail validation. An earlier decision for the transaction takes precedence.
 /// The outcome is the commit timestamp, or an error for an abort.
 ///
-/// `rest` is set if this tablet's writes were staged, that is, sent earlier in chunks. It is stored
+/// `prepared_part` is set if this tablet's writes were staged, that is, sent earlier in chunks. It is stored
 /// as a prepare record until later entries have applied the chunks.
 pub(crate) fn decide(
     apply: &mut Apply<'_>,
     mut decided: Decided,
     schema: Vec<(u64, u64)>,
     mutations: Vec<Mutation>,
-    rest: Option<&Prepared>,
+    prepared_part: Option<&Prepared>,
 ) -> Result<Outcome, StorageError> {
     let (txn, name) = (decided.txn, outcome_record(apply.id, decided.txn));
     if let Some(first) = apply.get::<Decided>(&name)? {
@@ -78,16 +78,19 @@ pub(crate) fn decide(
     if let Err(frozen) = apply.state.check_frozen() {
         return Ok(Err(frozen));
     }
-    let complete =
-        staged::log::check_complete(apply.state, txn, rest.and_then(|it| it.staged.as_ref()));
+    let complete = staged::log::check_complete(
+        apply.state,
+        txn,
+        prepared_part.and_then(|it| it.staged.as_ref()),
+    );
     let outcome = match decided.commit {
         Some(at) => apply.validate(at, &schema, &mutations)?.and(complete).map(|()| at),
         None => Err(TxnError::Conflict),
     };
     if let Ok(at) = outcome {
         apply.write(at, schema, mutations);
-        if let Some(rest) = rest {
-            apply.put(prepared_record(apply.id, txn), rest);
+        if let Some(prepared_part) = prepared_part {
+            apply.put(prepared_record(apply.id, txn), prepared_part);
             apply.state.prepared += 1;
         }
     } else {

@@ -26,7 +26,7 @@
 //! * *Durability.* A participant logs its writes before it votes, and its next leader restores the
 //!   write locks. The exception is one-entry commit (`one_entry`), where the coordinator logs those
 //!   writes with its decision. For a transaction with staged writes, a participant also logs the
-//!   read locks if they fit; its vote then never expires.
+//!   read locks if they fit; the vote that it sends then has no expiry.
 //! * *Schema changes.* These count as writes to a whole tablet. Reads at or above the prepare
 //!   timestamp wait for the outcome, and after the commit the tablet refuses plans for the old
 //!   schema.
@@ -39,7 +39,8 @@
 //! * If there is no decision, the participants and the gateway ask the new leader for the outcome.
 //!   It knows nothing of the transaction, and therefore logs an abort ([`decide::status`]).
 //! * If the commit request reaches the new leader before such a query, the commit continues, and
-//!   the participants send their votes again.
+//!   the participants send their votes again. It still aborts if it was a one-entry commit, or if
+//!   the transaction held locks at the failed leader, because those are lost.
 //!
 //! # Caveats
 //!

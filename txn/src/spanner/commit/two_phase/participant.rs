@@ -308,7 +308,7 @@ impl Participant {
     }
 
     /// The coordinator of a transaction in doubt, unless its outcome is known.
-    pub(crate) fn undecided_at(&self, txn: TxnId) -> Option<TabletId> {
+    pub(crate) fn coordinator_of(&self, txn: TxnId) -> Option<TabletId> {
         let in_doubt = self.in_doubt.get(&txn).filter(|_| !self.resolving.contains(&txn))?;
         Some(in_doubt.coordinator)
     }

@@ -360,8 +360,14 @@ fn apply_commit(apply: &mut Apply<'_>, command: Command) -> Result<Outcome, Stor
             return Ok(outcome.inspect(|_| apply.write(at, schema, mutations)));
         }
         Command::Prepare(prepared) => return two_phase::log::prepare(apply, &prepared),
-        Command::Decide { decided, schema, mutations, rest } => {
-            return two_phase::log::decide(apply, decided, schema, mutations, rest.as_ref());
+        Command::Decide { decided, schema, mutations, prepared_part } => {
+            return two_phase::log::decide(
+                apply,
+                decided,
+                schema,
+                mutations,
+                prepared_part.as_ref(),
+            );
         }
         Command::Resolve { txn, commit } => two_phase::log::resolve(apply, txn, commit)?,
         Command::Forget { txns } => two_phase::log::forget(apply, txns),

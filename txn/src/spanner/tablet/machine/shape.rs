@@ -55,7 +55,7 @@ pub(super) fn split(
     }
     split::check_boundary(key, &state.descriptor)?;
     state.check_frozen()?;
-    state.check_prepared()?;
+    state.check_unprepared()?;
     if state.joint {
         return Err(TxnError::Unavailable {
             tablet: state.descriptor.id,
@@ -236,10 +236,10 @@ pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<
     }
 }
 
-/// Stops a tablet from serving, so that it can be merged into `into`, and returns the timestamp of
-/// its last write. Fails while its replicas are being moved or transactions are prepared in it.
-/// `unchanged`, if set, holds the generations (descriptor versions) that the two tablets must still
-/// have for the merge.
+/// Stops a tablet from serving, so that it can be merged into the tablet `into`, and returns the
+/// timestamp of its last write. Fails while its replicas are being moved or transactions are
+/// prepared in it. `unchanged`, if set, holds the generations (descriptor versions) that the two
+/// tablets must still have for the merge.
 pub(super) fn freeze(
     state: &mut State,
     into: TabletId,
@@ -250,7 +250,7 @@ pub(super) fn freeze(
     match state.check_frozen() {
         Ok(()) if state.retired => Err(TxnError::NoSuchTablet { tablet: state.descriptor.id }),
         Ok(()) if into == state.descriptor.id => Err(state.moved()),
-        Ok(()) if state.prepared > 0 => state.check_prepared().map(|()| state.last_write),
+        Ok(()) if state.prepared > 0 => state.check_unprepared().map(|()| state.last_write),
         Ok(()) if state.joint || state.target.is_some() => Err(TxnError::Unavailable {
             tablet: state.descriptor.id,
             reason: "its replicas are being moved".to_owned(),
