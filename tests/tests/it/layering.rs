@@ -172,8 +172,10 @@ fn engines_do_not_use_each_other_and_only_the_assembly_chooses_one() {
     collect(&root, &mut sources);
     sources.retain(|path, _| !path.starts_with(root.join("calvin")));
     let lines = sources.values().flat_map(|text| text.lines());
-    let mentions = lines.filter(|line| line.to_lowercase().contains("calvin")).count();
-    assert!(mentions <= 25, "{mentions} lines outside of calvin/ mention it");
+    // Comments may name the engine that they describe.
+    let code = lines.filter(|line| !line.trim_start().starts_with("//"));
+    let mentions = code.filter(|line| line.to_lowercase().contains("calvin")).count();
+    assert!(mentions <= 17, "{mentions} lines of code outside of calvin/ mention it");
 }
 
 #[test]
