@@ -1,5 +1,8 @@
 //! Tablets in memory, for tests: one node, the rules of the real ones, no replication.
 
+mod cluster;
+mod transaction;
+
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,21 +14,18 @@ use datafusion::execution::TaskContext;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
-use meridian_sql_types::{Notice, SqlError};
+use meridian_sql_types::SqlError;
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{CostModel, Env, Timestamp, TtInterval, World};
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitProtocol, CommitReport,
-    DirectoryRow, Generation, Mode, Mutation, Placement, PlacementChange, ReadAt, ReadSet, Readers,
-    Row, SYSTEM_TABLET, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, TxnId,
-    Visits, Wait, WriteBuffer, WriteRequest, directory_put, new_table, row_of, table_range,
+    Age, CommitProtocol, DirectoryRow, Generation, Mutation, Placement, PlacementChange, ReadAt,
+    Readers, Row, SYSTEM_TABLET, ScanRequest, ScanResult, TabletDescriptor, TxnError, TxnId,
+    WriteRequest, directory_put, new_table, row_of, table_range,
 };
 
-use crate::cluster_view::{
-    ClockChange, ClockRow, ClusterView, Effect, LinkChange, LinkRow, LockRow, NodeRow, Place,
-    ReplicaRow, TabletRow,
-};
+pub(crate) use self::cluster::FakeCluster;
+use self::transaction::FakeTransaction;
 use crate::error_mapping::ReadError;
 use crate::plan::resources::base_state;
 use crate::tablets::fragment::{self, Access, Fragment, Placed, RowView};
@@ -293,185 +293,6 @@ async fn cut_off(
     read.into_iter().chain(lost).collect()
 }
 
-/// A transaction without locks: nobody is beside it.
-#[derive(Debug)]
-struct FakeTransaction {
-    tablets: FakeTablets,
-    age: Age,
-    after: Timestamp,
-    buffer: Mutex<WriteBuffer>,
-    schema: Mutex<BTreeMap<u64, u64>>,
-}
-
-impl FakeTransaction {
-    fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
-        self.buffer.lock().expect("no test panics while it holds the lock")
-    }
-}
-
-#[async_impl]
-impl Transaction for FakeTransaction {
-    fn age(&self) -> Age {
-        self.age
-    }
-
-    fn seen(&self) -> Timestamp {
-        self.after
-    }
-
-    fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
-        let mut schema = self.schema.lock().expect("no panics");
-        match *schema.entry(table).or_insert(version) {
-            before if before == version => Ok(()),
-            _ => Err(TxnError::SchemaChanged { table, at: self.after }),
-        }
-    }
-
-    fn alters(&self, table: u64, version: u64) {
-        self.schema.lock().expect("no panics").insert(table, version);
-    }
-
-    fn fences(&self, table: u64, version: u64, range: KeyRange) {
-        self.tablets.call(format!("fence {range:?} {table} {version}"));
-        self.alters(table, version);
-    }
-
-    async fn lock(&self, range: &KeyRange, _: Wait) -> Result<(), TxnError> {
-        self.tablets.tablets(range).await.map(drop)
-    }
-
-    async fn check_locks(&self) -> Result<(), TxnError> {
-        if std::mem::take(&mut self.tablets.lock().locks_lost) {
-            return Err(TxnError::Conflict);
-        }
-        Ok(())
-    }
-
-    fn set_wait(&self, _: Wait) {}
-
-    fn changes(&self) -> Arc<Changes> {
-        Arc::clone(self.buffer().changes())
-    }
-
-    fn size(&self) -> usize {
-        self.buffer().size()
-    }
-
-    fn savepoint(&self) -> Savepoint {
-        self.buffer().savepoint()
-    }
-
-    fn roll_back_to(&self, savepoint: Savepoint) {
-        self.buffer().roll_back(savepoint);
-    }
-
-    async fn get(
-        &self,
-        keys: Vec<Vec<u8>>,
-        _: Mode,
-        _: Wait,
-    ) -> Result<Vec<Option<Row>>, TxnError> {
-        let own = self.changes();
-        let mut state = self.tablets.lock();
-        state.gets.push(keys.clone());
-        let at = Timestamp::from_nanos(state.now);
-        let row = |key: Vec<u8>| match own.get(&key) {
-            Some(change) => row_of(change),
-            None => state.visible(&KeyRange::point(key), at).pop(),
-        };
-        Ok(keys.into_iter().map(row).collect())
-    }
-
-    fn fragment<'s: 'f, 'f>(
-        &'s self,
-        tablet: TabletId,
-        mut fragment: Fragment,
-        _: Mode,
-        _: Wait,
-    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
-        fragment.access = Access::At(ReadAt::Unconfirmed);
-        self.tablets.read(tablet, fragment)
-    }
-
-    async fn row_for_update(
-        &self,
-        tablet: TabletId,
-        (table, version): (u64, u64),
-        key: &KeyRange,
-        _: Wait,
-    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
-        let state = self.tablets.lock();
-        state.check(tablet, key)?;
-        let at = state.at(ReadAt::Unconfirmed);
-        state.check_schema(table, version, at)?;
-        let row = state.visible(key, at).pop();
-        self.tablets.reads.fetch_add(usize::from(row.is_some()), Ordering::Relaxed);
-        Ok(Some((at, row)))
-    }
-
-    fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
-        self.buffer().insert(key, value)
-    }
-
-    fn put(&self, key: Vec<u8>, value: Vec<u8>) {
-        self.buffer().put(key, value);
-    }
-
-    fn delete(&self, key: Vec<u8>) {
-        self.buffer().delete(key);
-    }
-
-    fn discard(&self, key: Vec<u8>) {
-        self.buffer().discard(key);
-    }
-
-    fn depend_on_catalog(
-        &self,
-        _: CatalogVersion,
-        access: CatalogAccess,
-        _: Arc<dyn CatalogCheck>,
-    ) {
-        if access != CatalogAccess::Read {
-            self.put(CatalogVersion::key(), Vec::new());
-        }
-    }
-
-    async fn commit(&self) -> Result<Timestamp, TxnError> {
-        let mutations: Vec<_> = self.buffer().take().into_values().collect();
-        if mutations.is_empty() {
-            return Ok(Timestamp::MIN);
-        }
-        let mut state = self.tablets.lock();
-        if !state.failures.is_empty() {
-            return Err(state.failures.remove(0));
-        }
-        let holds = |t: &&TabletDescriptor| t.range.contains(mutations[0].key());
-        let tablet = state.tablets.iter().find(holds).map_or(SYSTEM_TABLET, |tablet| tablet.id);
-        let schema = self.schema.lock().expect("no panics").clone().into_iter().collect();
-        let (reads, after) = (ReadSet::default(), self.after);
-        let request = WriteRequest { tablet, schema, reads, mutations, after, txn: None };
-        let result = state.apply(&request);
-        state.writes.push(request);
-        result
-    }
-
-    async fn cancel(&self) -> bool {
-        false
-    }
-
-    fn report(&self) -> CommitReport {
-        CommitReport { participants: 1, ..CommitReport::default() }
-    }
-
-    fn take_visits(&self) -> Visits {
-        Visits::default()
-    }
-
-    fn roll_back(&self) {
-        self.buffer().take();
-    }
-}
-
 impl FakeTablets {
     fn read(
         &self,
@@ -688,112 +509,6 @@ impl Tablets for FakeTablets {
 
     fn region(&self, _: NodeId) -> Option<String> {
         Some("us-east".to_owned())
-    }
-}
-
-/// A cluster of one node that records what it is told.
-#[derive(Debug, Default)]
-pub(crate) struct FakeCluster {
-    pub(crate) calls: Mutex<Vec<String>>,
-}
-
-#[async_impl]
-impl ClusterView for FakeCluster {
-    async fn nodes(&self) -> Result<Vec<NodeRow>, SqlError> {
-        Ok(vec![NodeRow {
-            node: NodeId::new(1),
-            region: "us-east".to_owned(),
-            sql_address: Some("127.0.0.1:5433".to_owned()),
-            state: "running".to_owned(),
-            started: Some(Timestamp::from_nanos(1_790_000_000_000_000_000)),
-        }])
-    }
-
-    async fn clocks(&self) -> Result<Vec<ClockRow>, SqlError> {
-        Ok(Vec::new())
-    }
-
-    async fn links(&self) -> Result<Vec<LinkRow>, SqlError> {
-        Ok(Vec::new())
-    }
-
-    async fn tablets(&self) -> Result<Vec<TabletRow>, SqlError> {
-        let range = table_range(new_table(TabletId::new(2)));
-        Ok(vec![TabletRow {
-            tablet: TabletId::new(2),
-            start: range.start,
-            end: range.end,
-            replicas: vec![NodeId::new(1), NodeId::new(2)],
-            voters: vec![NodeId::new(1)],
-            read_only: vec![NodeId::new(2)],
-            preferred_leader: NodeId::new(1),
-            placement: Placement {
-                voters: 1,
-                leader_region: Some("us-east".to_owned()),
-                ..Placement::default()
-            },
-            leader: Some(NodeId::new(1)),
-            leader_region: Some("us-east".to_owned()),
-            size_bytes: Some(17),
-            requests_per_second: Some(0.5),
-            raft_term: Some(1),
-            applied_index: Some(2),
-            generation: 1,
-        }])
-    }
-
-    async fn replicas(&self) -> Result<Vec<ReplicaRow>, SqlError> {
-        Ok(Vec::new())
-    }
-
-    async fn locks(&self) -> Result<Vec<LockRow>, SqlError> {
-        Ok(Vec::new())
-    }
-
-    async fn stop_node(&self, node: NodeId) -> Result<bool, SqlError> {
-        self.told(format!("stop {node}"));
-        Ok(true)
-    }
-
-    async fn start_node(&self, node: NodeId) -> Result<bool, SqlError> {
-        self.told(format!("start {node}"));
-        Ok(true)
-    }
-
-    async fn pause_node(&self, node: NodeId, pause: Option<Duration>) -> Result<Effect, SqlError> {
-        self.told(format!("pause {node} {pause:?}"));
-        Ok(true.into())
-    }
-
-    async fn partition(&self, a: &Place, b: &Place, both: bool) -> Result<Effect, SqlError> {
-        self.told(format!("partition {a:?} {b:?} {both}"));
-        Ok(true.into())
-    }
-
-    async fn heal(&self, between: Option<&[Place; 2]>) -> Result<Effect, SqlError> {
-        self.told(format!("heal {between:?}"));
-        Ok(false.into())
-    }
-
-    async fn set_latency(
-        &self,
-        a: &Place,
-        b: &Place,
-        change: LinkChange,
-    ) -> Result<Effect, SqlError> {
-        self.told(format!("latency {a:?} {b:?} {change:?}"));
-        Ok(Effect { changed: true, notices: vec![Notice::remark("far")] })
-    }
-
-    async fn set_clock(&self, node: NodeId, change: ClockChange) -> Result<Effect, SqlError> {
-        self.told(format!("clock {node} {change:?}"));
-        Ok(Effect { changed: true, notices: vec![Notice::warning("wrong")] })
-    }
-}
-
-impl FakeCluster {
-    fn told(&self, call: String) {
-        self.calls.lock().expect("no panics").push(call);
     }
 }
 
