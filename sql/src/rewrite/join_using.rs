@@ -113,7 +113,16 @@ pub(super) fn joined(
     Ok(Some(columns))
 }
 
-fn of_factor(
+/// The columns that `*` stands for, if all are known.
+pub(super) fn all_columns(records: &Records<'_>, select: &Select) -> Option<Vec<Column>> {
+    let mut columns = Vec::new();
+    for mut table in select.from.clone() {
+        columns.extend(joined(records, &mut table).ok()??);
+    }
+    Some(columns)
+}
+
+pub(super) fn of_factor(
     records: &Records<'_>,
     factor: &mut TableFactor,
 ) -> Result<Option<Vec<Column>>, SqlError> {
@@ -212,7 +221,7 @@ fn both(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
 }
 
-/// Has the columns that were made of two in a select list lie apart from those of other tables.
+/// Gives the aliased items of a select list names that no input column has.
 pub(super) fn set_apart(select: &mut Select) {
     for item in &mut select.projection {
         if let SelectItem::ExprWithAlias { alias, .. } = item
@@ -223,9 +232,14 @@ pub(super) fn set_apart(select: &mut Select) {
     }
 }
 
-/// Gives the merged columns that need a cast names that no input column has.
-pub(super) fn rename_converted(select: &mut Select) {
+/// Gives the merged columns that are computed names that no input column has.
+pub(super) fn rename_computed(select: &mut Select, merged: &Merged<'_, '_>) {
     for item in &mut select.projection {
+        if let SelectItem::ExprWithAlias { expr, alias } = item
+            && merged.columns.iter().any(|it| it.merged && it.name == *alias && it.value == *expr)
+        {
+            *alias = beside(alias);
+        }
         if let SelectItem::UnnamedExpr(Expr::BinaryOp {
             left,
             op: BinaryOperator::Custom(op),
@@ -291,7 +305,7 @@ pub(super) fn write_out<'r, 's>(
             other => vec![other],
         })
         .collect();
-    let mut merged = Merged { records, values, inside: Vec::new() };
+    let mut merged = Merged { records, columns, values, inside: Vec::new() };
     let _: ControlFlow<()> = select.from.walk_mut(&mut merged);
     let _: ControlFlow<()> = select.distinct.walk_mut(&mut merged);
     let _: ControlFlow<()> = select.projection.walk_mut(&mut merged);
@@ -303,7 +317,7 @@ pub(super) fn write_out<'r, 's>(
 }
 
 impl Column {
-    fn item(&self) -> SelectItem {
+    pub(super) fn item(&self) -> SelectItem {
         let expr = self.value.clone();
         // An inner join may choose the column of either side, so both must be plain.
         let find_call = |part: &Expr| {
@@ -327,6 +341,9 @@ impl Column {
 /// Puts what they stand for in the place of merged columns' names.
 pub(super) struct Merged<'r, 's> {
     records: &'r Records<'s>,
+    /// All columns of FROM.
+    columns: Vec<Column>,
+    /// The merged columns whose names are unambiguous.
     values: BTreeMap<String, Expr>,
     /// The columns of the subqueries around the present place; nothing if some aren't known.
     inside: Vec<Option<BTreeSet<String>>>,

@@ -13,6 +13,7 @@ pub(crate) mod dialect;
 pub(crate) mod join_using;
 pub(crate) mod output_names;
 mod qualify;
+mod select_lists;
 pub(crate) mod tags;
 mod whole_rows;
 mod with_scope;

@@ -2,7 +2,7 @@
 //!
 //! - A whole-row reference, as in `json_agg(t)` or `row_to_json(t.*)`, becomes a record of the columns.
 //! - An alias that names only the first columns, as in `FROM t AS x (a)`, is completed.
-//! - The same pass applies [`join_using`](super::join_using) and [`aliases`](super::aliases).
+//! - The same pass applies [`select_lists`](super::select_lists) and [`aliases`](super::aliases).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -20,8 +20,9 @@ use meridian_sql_parser::walk::{Walk, WalkMut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::SqlError;
 
-use super::dialect::{by_number, name_fields};
+use super::dialect::name_fields;
 use super::output_names::{beside, shown};
+use super::select_lists::{self, Position, has_merged_output};
 use super::with_scope::WithScope;
 use super::{Resolver, aliases, ambiguity, join_using};
 
@@ -43,6 +44,8 @@ pub(super) struct Records<'s> {
     outermost: bool,
     /// Whether nothing refers to the next query's columns by the names in its select list.
     may_rename: bool,
+    /// The parenthesized branches that the visitor has yet to enter.
+    branches: select_lists::Deferred,
     /// The FROM clauses of the SELECTs around the present place.
     around: Vec<Vec<TableFactor>>,
     /// For each subquery in FROM around the present place, the level of that clause in `around`. The
@@ -59,7 +62,8 @@ impl VisitorMut for Records<'_> {
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             let columns = self.of_query(&table.query, Some(&table.alias));
             if let Some(columns) = &columns {
-                let renamed = self.unhide(&mut table.query, false) || merges(&mut table.query);
+                let renamed = self.unhide(&mut table.query, false)
+                    || has_merged_output(&mut table.query.body);
                 complete(&mut table.alias, columns, renamed);
             }
             self.queries.define(fold(&table.alias.name), columns);
@@ -69,23 +73,11 @@ impl VisitorMut for Records<'_> {
         if outermost {
             self.unhide(query, false);
         }
-        if let SetExpr::Select(select) = query.body.as_mut() {
-            match join_using::write_out(self, select) {
-                Ok(None) => {}
-                Ok(Some(mut merged)) => {
-                    if outermost {
-                        join_using::set_apart(select);
-                    }
-                    if may_rename {
-                        join_using::rename_converted(select);
-                    }
-                    // What `*` stands for has names now.
-                    by_number(query)?;
-                    let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
-                }
-                Err(error) => return ControlFlow::Break(error),
-            }
-        }
+        let position = if outermost { Position::Outermost } else { Position::Subquery };
+        let as_branch = self.branches.remove(&std::ptr::from_ref::<Query>(query).addr());
+        let (position, may_rename) = as_branch.unwrap_or((position, may_rename));
+        let deferred = select_lists::rewrite(self, query, position, may_rename)?;
+        self.branches.extend(deferred);
         ControlFlow::Continue(())
     }
 
@@ -101,7 +93,7 @@ impl VisitorMut for Records<'_> {
         {
             let renamed = match factor {
                 TableFactor::Derived { subquery, .. } => {
-                    self.unhide(subquery, false) || merges(subquery)
+                    self.unhide(subquery, false) || has_merged_output(&mut subquery.body)
                 }
                 _ => false,
             };
@@ -139,10 +131,6 @@ impl VisitorMut for Records<'_> {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
-        // In a branch of UNION.
-        if let Err(error) = join_using::write_out(self, select) {
-            return ControlFlow::Break(error);
-        }
         qualify_wildcards(select);
         self.around.push(aliases::factors(select).cloned().collect());
         let factors = self.around.last().map_or(&[][..], Vec::as_slice);
@@ -178,9 +166,19 @@ impl VisitorMut for Records<'_> {
     }
 }
 
-fn merges(query: &mut Query) -> bool {
-    let SetExpr::Select(select) = query.body.as_mut() else { return false };
-    select.from.iter_mut().any(join_using::merges)
+/// The item of FROM that `t.*` refers to.
+pub(super) fn wildcard_table<'s>(select: &'s Select, table: &Wildcard) -> Option<&'s TableFactor> {
+    let Wildcard::ObjectName(name) = table else { return None };
+    let schema = |name: &ObjectName| name.0.iter().nth_back(1)?.as_ident().map(fold);
+    let named =
+        aliases::factors(select).filter(|it| alias(it).as_ref().map(fold) == last(name).map(fold));
+    // Tables in different schemas may have the same name. Prefer the wildcard's schema, then none.
+    named.min_by_key(|factor| match factor {
+        TableFactor::Table { name: own, .. } => {
+            (schema(own) != schema(name), schema(own).is_some())
+        }
+        _ => (true, true),
+    })
 }
 
 fn has_outer_join(table: &TableWithJoins) -> bool {
@@ -259,6 +257,7 @@ impl<'s> Records<'s> {
             queries,
             outermost: true,
             may_rename: true,
+            branches: select_lists::Deferred::new(),
             around: Vec::new(),
             hidden: Vec::new(),
         }
@@ -315,7 +314,7 @@ impl<'s> Records<'s> {
         Some(renamed(inner.of_body(&query.body)?, alias))
     }
 
-    fn of_body(&self, body: &SetExpr) -> Option<Columns> {
+    pub(super) fn of_body(&self, body: &SetExpr) -> Option<Columns> {
         match body {
             SetExpr::Select(select) => {
                 let columns = select.projection.iter().map(|item| self.of_item(select, item));
@@ -338,19 +337,10 @@ impl<'s> Records<'s> {
             }
             SelectItem::ExprWithAlias { alias, .. } => Some(vec![alias.clone()]),
             SelectItem::Wildcard(_) => {
-                let mut names = Vec::new();
-                for mut table in select.from.clone() {
-                    let columns = join_using::joined(self, &mut table).ok()??;
-                    names.extend(columns.into_iter().map(|column| column.name));
-                }
-                Some(names)
+                Some(join_using::all_columns(self, select)?.into_iter().map(|it| it.name).collect())
             }
-            SelectItem::QualifiedWildcard(Wildcard::ObjectName(name), _) => {
-                let is_meant =
-                    |it: &&TableFactor| alias(it).as_ref().map(fold) == last(name).map(fold);
-                self.columns(aliases::factors(select).find(is_meant)?)
-            }
-            _ => None,
+            SelectItem::QualifiedWildcard(table, _) => self.columns(wildcard_table(select, table)?),
+            SelectItem::ExprWithAliases { .. } => None,
         }
     }
 

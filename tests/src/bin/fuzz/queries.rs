@@ -26,6 +26,8 @@ const COMPOSITES: &str = "r IS NULL, r IS NOT NULL FROM (SELECT $any AS a, $int 
     ARRAY[$numeric]::numeric(30, 1)[]; to_json(ROW($int, ARRAY['t0'::regclass])); \
     pg_typeof(coalesce(a, a))::text FROM (SELECT 1::some_int AS a) AS d; \
     k / 2 FROM t0 LEFT JOIN (SELECT $numeric AS k) AS n USING (k); \
+    1, 2 UNION ALL SELECT * FROM (SELECT k FROM t0) AS a \
+    LEFT JOIN (SELECT $numeric AS k) AS n USING (k), (SELECT $int AS k) AS o; \
     k FROM t0 JOIN (SELECT $bigint AS k) AS n USING (k); k FROM (SELECT *, $int AS k FROM t0) AS s";
 
 /// Queries that count the rows for which two uses of a volatile value agree, or count the calls of a function.

@@ -1,0 +1,189 @@
+//! Gives unique names to the output columns of set operations' branches and of joins with USING.
+//!
+//! SQL allows two output columns of one name. DataFusion refuses them unless their tables tell them apart,
+//! and neither a set operation's column nor a [merged column](super::join_using) has a table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Distinct, Expr, GroupByExpr, Ident, OrderByKind, Query, Select, SelectItem, SetExpr,
+};
+use meridian_sql_parser::walk::WalkMut;
+use meridian_sql_parser::{build, fold};
+use meridian_sql_types::{SqlError, SqlState};
+
+use super::dialect::by_number;
+use super::join_using::{self, Merged, merges};
+use super::output_names::{beside, shown};
+use super::whole_rows::{Records, wildcard_table};
+
+/// Where a query stands in its statement.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Position {
+    Outermost,
+    Subquery,
+    /// An operand of a set operation.
+    Branch,
+}
+
+/// The `position` and `may_rename` of parenthesized branches, by the address of their query. The caller
+/// passes them to [`rewrite`] when it visits such a branch, which may have a WITH scope of its own.
+pub(super) type Deferred = BTreeMap<usize, (Position, bool)>;
+
+/// Whether the SELECT that names the output columns of a query has USING or NATURAL.
+pub(super) fn has_merged_output(body: &mut SetExpr) -> bool {
+    match body {
+        SetExpr::Select(select) => select.from.iter_mut().any(merges),
+        SetExpr::Query(query) => has_merged_output(&mut query.body),
+        SetExpr::SetOperation { left, .. } => has_merged_output(left),
+        _ => false,
+    }
+}
+
+/// Rewrites one query level, with all branches of its set operations. `may_rename` says that nothing
+/// outside the query refers to the names in its select list.
+pub(super) fn rewrite(
+    records: &Records<'_>,
+    query: &mut Query,
+    position: Position,
+    may_rename: bool,
+) -> ControlFlow<SqlError, Deferred> {
+    let mut deferred = Deferred::new();
+    if let SetExpr::Select(select) = query.body.as_mut() {
+        let merged = rewrite_select(records, select, position, may_rename)?;
+        if merged.is_some() || position == Position::Branch {
+            // The columns of `*` have positions now.
+            by_number(query)?;
+        }
+        if let Some(mut merged) = merged {
+            let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
+        }
+        return ControlFlow::Continue(deferred);
+    }
+    let may_rename = may_rename && has_merged_output(&mut query.body);
+    let may_rename = resolve_sort_keys(records, query, may_rename)? && may_rename;
+    let is_set_operation = matches!(*query.body, SetExpr::SetOperation { .. });
+    let position = if is_set_operation || position == Position::Branch {
+        Position::Branch
+    } else {
+        Position::Subquery
+    };
+    let mut branches = vec![(query.body.as_mut(), may_rename)];
+    while let Some((branch, may_rename)) = branches.pop() {
+        match branch {
+            // Only the first branch names the output columns.
+            SetExpr::SetOperation { left, right, .. } => {
+                branches.extend([(&mut **right, true), (left, may_rename)]);
+            }
+            SetExpr::Select(select) => drop(rewrite_select(records, select, position, may_rename)?),
+            SetExpr::Query(inner) => {
+                deferred.insert(std::ptr::from_ref::<Query>(inner).addr(), (position, may_rename));
+            }
+            _ => {}
+        }
+    }
+    ControlFlow::Continue(deferred)
+}
+
+fn rewrite_select<'r, 's>(
+    records: &'r Records<'s>,
+    select: &mut Select,
+    position: Position,
+    may_rename: bool,
+) -> ControlFlow<SqlError, Option<Merged<'r, 's>>> {
+    let merged = join_using::write_out(records, select)
+        .map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+    if (merged.is_some() || position == Position::Branch)
+        && let Some(items) = without_repeated_names(records, select)
+    {
+        select.projection = items;
+    }
+    if let Some(merged) = &merged {
+        if position == Position::Outermost {
+            join_using::set_apart(select);
+        }
+        if may_rename {
+            join_using::rename_computed(select, merged);
+        }
+    }
+    ControlFlow::Continue(merged)
+}
+
+/// The select list with its wildcards expanded, and a hidden suffix on each repetition of a column's name.
+/// `None` if no name is repeated, if the columns of a wildcard are unknown, or if a repeated alias is a key.
+fn without_repeated_names(records: &Records<'_>, select: &Select) -> Option<Vec<SelectItem>> {
+    let mut items = Vec::new();
+    for item in &select.projection {
+        let columns = match item {
+            SelectItem::Wildcard(_) => join_using::all_columns(records, select)?,
+            SelectItem::QualifiedWildcard(table, _) => {
+                join_using::of_factor(records, &mut wildcard_table(select, table)?.clone())
+                    .ok()??
+            }
+            _ => {
+                items.push(item.clone());
+                continue;
+            }
+        };
+        items.extend(columns.iter().map(join_using::Column::item));
+    }
+    let (mut taken, mut is_changed) = (BTreeSet::new(), false);
+    for (position, item) in items.iter_mut().enumerate() {
+        let (expr, name) = match &*item {
+            SelectItem::ExprWithAlias { expr, alias } => (expr, alias),
+            SelectItem::UnnamedExpr(expr) => match join_using::first_column(expr) {
+                Expr::Identifier(name) => (expr, name),
+                Expr::CompoundIdentifier(path) => (expr, path.last()?),
+                _ => continue,
+            },
+            _ => continue,
+        };
+        if !taken.insert(fold(name)) {
+            // The key would silently refer to the first column of that name.
+            if matches!(item, SelectItem::ExprWithAlias { .. }) && is_key(select, name) {
+                return None;
+            }
+            let alias = Ident::with_quote('"', format!("{}*{position}", beside(name).value));
+            *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+            is_changed = true;
+        }
+    }
+    is_changed.then_some(items)
+}
+
+/// Whether DISTINCT ON or GROUP BY lists this name.
+fn is_key(select: &Select, name: &Ident) -> bool {
+    let lists = |keys: &[Expr]| {
+        keys.iter().any(|key| matches!(key, Expr::Identifier(it) if fold(it) == fold(name)))
+    };
+    matches!(&select.distinct, Some(Distinct::On(keys)) if lists(keys))
+        || matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if lists(keys))
+}
+
+/// Refuses ambiguous names in a set operation's ORDER BY. With `to_positions`, replaces the other names with
+/// positions. Returns whether all keys are positions.
+fn resolve_sort_keys(
+    records: &Records<'_>,
+    query: &mut Query,
+    to_positions: bool,
+) -> ControlFlow<SqlError, bool> {
+    let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|it| &mut it.kind)
+    else {
+        return ControlFlow::Continue(true);
+    };
+    let columns = records.of_body(&query.body).unwrap_or_default();
+    for key in keys.iter_mut() {
+        let Expr::Identifier(name) = &key.expr else { continue };
+        let name = fold(name);
+        if columns.iter().filter(|column| fold(column) == name).count() > 1 {
+            let message = format!("ORDER BY \"{name}\" is ambiguous");
+            return ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message));
+        }
+        let found = (1..).zip(&columns).find(|(_, column)| shown(&fold(column)) == name);
+        if let Some((position, _)) = found.filter(|_| to_positions) {
+            key.expr = build::number(position);
+        }
+    }
+    ControlFlow::Continue(keys.iter().all(|key| matches!(key.expr, Expr::Value(_))))
+}
