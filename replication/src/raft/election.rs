@@ -31,12 +31,14 @@ pub(super) async fn campaign_until_led(queue: Weak<ElectionQueue>, replica: Repl
     let mut rng = group.env.fork_rng();
     let mut pause = match role {
         _ if instance.is_sole_voter() => Duration::ZERO,
-        // The group may have a leader that this replica has not heard from yet, so wait a whole
-        // election timeout.
-        Role::Leaderless => rng.random_range(shortest..longest),
         // The failure detector has already given up on the leader. Wait only a short random time,
         // to avoid a split vote.
-        _ => rng.random_range(Duration::ZERO..shortest / 2),
+        Role::Follower { term, .. } if group.liveness.has_heartbeat(term) => {
+            rng.random_range(Duration::ZERO..shortest / 2)
+        }
+        // The group may have a new leader whose first heartbeat has not arrived yet, so wait a
+        // whole election timeout.
+        _ => rng.random_range(shortest..longest),
     };
     loop {
         group.env.sleep(pause).await;

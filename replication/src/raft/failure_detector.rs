@@ -55,6 +55,10 @@ impl FailureDetector {
         lock(&self.liveness).on_heartbeat(self.env.moment(), from, epoch);
     }
 
+    pub(super) fn on_new_epoch(&self, from: NodeId) {
+        lock(&self.liveness).on_new_epoch(self.env.moment(), from);
+    }
+
     pub(super) fn on_response(&self, from: NodeId, epoch: Epoch) {
         if lock(&self.liveness).on_response(self.env.moment(), from, epoch) {
             // The peer has become reachable or changed its epoch. Wake the heartbeat task, so that

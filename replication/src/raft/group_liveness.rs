@@ -66,8 +66,16 @@ impl GroupLiveness {
     }
 
     /// Records a group heartbeat of the leader.
-    pub(super) fn on_heartbeat(&self, last_heartbeat: GroupHeartbeat) {
-        lock(&self.state).last_heartbeat = Some(last_heartbeat);
+    pub(super) fn on_heartbeat(&self, heartbeat: GroupHeartbeat) {
+        let last = lock(&self.state).last_heartbeat.replace(heartbeat);
+        if last.is_some_and(|it| it.term == heartbeat.term && it.epoch != heartbeat.epoch) {
+            self.detector.on_new_epoch(heartbeat.leader);
+        }
+    }
+
+    /// Whether the leader of `term` has sent a group heartbeat, and has not begun a transfer since.
+    pub(super) fn has_heartbeat(&self, term: u64) -> bool {
+        lock(&self.state).last_heartbeat.is_some_and(|it| it.term == term)
     }
 
     /// Stops treating the leader of `term` as alive, because that leader is transferring

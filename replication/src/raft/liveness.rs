@@ -19,6 +19,10 @@
 //!   term, and the node heartbeats of the leader's node still carry the same epoch. If the node
 //!   heartbeats stop for a randomized timeout, or carry a new epoch, the follower campaigns until
 //!   the group has a leader.
+//! * A node needs time to announce a new epoch to all groups that it leads. Followers therefore
+//!   accept another epoch until one election timeout after the change, or after the node's latest
+//!   announcement. Without this delay, each needless election would end the node's epoch again,
+//!   and cause more elections in its other groups.
 //! * A replica with a live leader refuses candidates (section 9.6 of Ongaro's dissertation), unless
 //!   the candidate has seen a later term.
 //! * A leader that cannot reach a majority accepts no proposals, as with etcd's `CheckQuorum`.
@@ -105,6 +109,8 @@ struct Peer {
     doublings: u32,
     /// When `doublings` was last updated.
     changed: Option<Moment>,
+    /// When the peer's epoch last changed, in a node heartbeat or in any group's heartbeat.
+    new_epoch: Option<Moment>,
     response: Option<(Moment, Epoch)>,
     contact: Contact,
     /// When the peer became reachable again, if it was ever unreachable.
@@ -167,7 +173,14 @@ impl Liveness {
             let timeout = self.rng.random_range(self.shortest..=self.longest);
             peer.timeout = timeout * (1 << peer.doublings);
         }
-        peer.heartbeat = Some((now, epoch));
+        if peer.heartbeat.replace((now, epoch)).is_some_and(|(_, before)| before != epoch) {
+            self.on_new_epoch(now, node);
+        }
+    }
+
+    /// Records that `node` has announced a new epoch, to this node or to one of its groups.
+    pub(super) fn on_new_epoch(&mut self, now: Moment, node: NodeId) {
+        self.peers.entry(node).or_default().new_epoch = Some(now);
     }
 
     /// How long after its last response a peer counts as reachable.
@@ -228,11 +241,11 @@ impl Liveness {
             Role::Leaderless => return true,
             Role::Follower { leader, term } => (leader, term),
         };
-        let heartbeat = self.peers.get(&leader).and_then(|peer| {
-            let (at, epoch) = peer.heartbeat?;
-            (now.since(at) <= peer.timeout).then_some(epoch)
-        });
-        heartbeat.is_none_or(|epoch| last != Some(GroupHeartbeat { leader, term, epoch }))
+        let last = last.filter(|it| (it.leader, it.term) == (leader, term));
+        let (Some(last), Some(peer)) = (last, self.peers.get(&leader)) else { return true };
+        let Some((at, epoch)) = peer.heartbeat else { return true };
+        let is_announcing = peer.new_epoch.is_some_and(|at| now.since(at) <= self.longest);
+        now.since(at) > peer.timeout || (epoch != last.epoch && !is_announcing)
     }
 }
 
@@ -273,9 +286,15 @@ mod tests {
         assert!(liveness.needs_election(at(601), FOLLOWER, Some(claim(7, 40))), "silence");
         liveness.on_heartbeat(at(700), LEADER, 40);
         assert!(!liveness.needs_election(at(700), FOLLOWER, Some(claim(7, 40))), "it was alive");
-        liveness.on_heartbeat(at(800), LEADER, 41);
-        assert!(liveness.needs_election(at(800), FOLLOWER, Some(claim(7, 40))), "it has restarted");
-        assert!(!liveness.needs_election(at(800), FOLLOWER, Some(claim(7, 41))));
+        // The epoch changes at 800 ms, and reaches another group at 1,200 ms.
+        for now in (800..2_200).step_by(100) {
+            liveness.on_heartbeat(at(now), LEADER, 41);
+            if now == 1_200 {
+                liveness.on_new_epoch(at(now), LEADER);
+            }
+            assert_eq!(liveness.needs_election(at(now), FOLLOWER, Some(claim(7, 40))), now > 1_800);
+            assert!(!liveness.needs_election(at(now), FOLLOWER, Some(claim(7, 41))));
+        }
     }
 
     #[test]

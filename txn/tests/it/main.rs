@@ -8,6 +8,7 @@ mod checks;
 mod cluster;
 mod crashes;
 mod early_release;
+mod elections;
 mod epochs;
 mod floors;
 mod kv;
