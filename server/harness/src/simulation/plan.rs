@@ -60,6 +60,8 @@ pub struct Plan {
     pub(super) costs: CostModel,
     /// When tablets split and merge by themselves.
     pub(super) splits: SplitOptions,
+    /// Whether each table starts as one tablet on one leader, which allows one-entry commits.
+    pub(super) starts_unsplit: bool,
     /// What transactions write beyond so many bytes goes ahead of the commit.
     pub(super) piece: usize,
     /// Into how many partitions `calvin` divides rows.
@@ -91,6 +93,8 @@ const CHANGED_EPSILONS: [u64; 7] = [0, 4, 300, 600, 1_000, 3_000, 10_000];
 
 /// Distinguishes the random sequence that decides about large and changing uncertainties.
 const EPSILON_STREAM: u64 = 0x6570_7369_6c6f_6e00;
+/// Distinguishes the random sequence that decides whether the tables start unsplit.
+const UNSPLIT_STREAM: u64 = 0x756e_7370_6c69_7400;
 /// Retention periods that a long outage exceeds, and that any crash may exceed.
 const SHORT_RETENTION: Duration = Duration::from_secs(40);
 
@@ -248,6 +252,7 @@ impl Plan {
             clocks: settings,
             costs,
             splits,
+            starts_unsplit: StdRng::seed_from_u64(seed ^ UNSPLIT_STREAM).random_ratio(1, 4),
             piece,
             partitions,
             retention,

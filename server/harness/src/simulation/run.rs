@@ -374,7 +374,7 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
     })
 }
 
-/// Creates the workloads' tables, and lets them lie apart, led from everywhere.
+/// Creates the workloads' tables. Most plans split them, and spread their leaders over the regions.
 async fn prepare(sim: &Simulation, plan: &Plan, trials: &[Arc<dyn Trial>]) {
     sim.cluster.network().set_bandwidth(plan.severity.bandwidth);
     let disks = sim.cluster.numbers().into_iter().filter_map(|node| sim.cluster.disk(node));
@@ -385,7 +385,7 @@ async fn prepare(sim: &Simulation, plan: &Plan, trials: &[Arc<dyn Trial>]) {
     statements.extend(plan.severity.bandwidth.map(|_| large_rows::SCHEMA.to_owned()));
     let regions = sim.regions.iter().cycle().skip(1);
     for ((table, key), region) in sim.splits.iter().zip(regions) {
-        if sim.env.random().is_multiple_of(2) {
+        if plan.starts_unsplit || sim.env.random().is_multiple_of(2) {
             // It may be split there later, while it is used.
             continue;
         }

@@ -67,7 +67,9 @@ const ALL: &[Mutant] = &[
         .under(Kind::Tablets),
     mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
     mutant("released-writes-hidden", "a commit is unlocked before it is shown", CommitWait, 100),
-    mutant("links-not-recalled", "a new leader doesn't fetch its carried writes", CommitWait, 200),
+    mutant("links-not-recalled", "a new leader doesn't fetch its carried writes", CommitWait, 200)
+        .under(Kind::Crashes)
+        .with_workload("bank"),
     mutant("read-leases-ignored", "writes don't wait for read leases", CommitWait, 200)
         .with_workload("global"),
     mutant("read-lease-expired", "a replica reads after its lease has ended", CommitWait, 200)
