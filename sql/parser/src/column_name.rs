@@ -58,7 +58,7 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
         Expr::Ceil { .. } => "ceil".to_owned(),
         Expr::Floor { .. } => "floor".to_owned(),
         Expr::Overlay { .. } => "overlay".to_owned(),
-        Expr::Subquery(query) => match query.body.as_ref() {
+        Expr::Subquery(query) => match first_branch(&query.body) {
             SetExpr::Select(select) => match select.projection.first()? {
                 SelectItem::UnnamedExpr(expr) => {
                     name_of(expr, depth + 1).unwrap_or_else(|| UNNAMED.to_owned())
@@ -72,6 +72,17 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
         _ => return None,
     };
     Some((name, true))
+}
+
+/// The branch that names the columns of a query.
+fn first_branch(mut body: &SetExpr) -> &SetExpr {
+    loop {
+        body = match body {
+            SetExpr::SetOperation { left, .. } => left,
+            SetExpr::Query(query) => &query.body,
+            _ => return body,
+        };
+    }
 }
 
 fn type_name(data_type: &ast::DataType) -> String {

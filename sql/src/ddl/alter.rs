@@ -437,7 +437,7 @@ async fn alter_column(
             return set_nullable(context, table.id, &column.name, false).await;
         }
         AlterColumnOperation::DropNotNull => {
-            refuse_identity(context, table, position)?;
+            // PostgreSQL refuses this for an identity column, but released programs may use it.
             return set_nullable(context, table.id, &column.name, true).await;
         }
         AlterColumnOperation::SetDefault { .. } | AlterColumnOperation::DropDefault => {

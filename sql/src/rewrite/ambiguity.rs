@@ -1,18 +1,25 @@
-//! Refuses a name that two columns of one subquery or aliased join have.
+//! Refuses a name that two different columns of one subquery or aliased join have.
 //!
 //! DataFusion needs unique names, so the later column is renamed and the name would find the first.
+//! Unlike PostgreSQL, Meridian accepts the name if the query's text shows that the columns are equal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{Expr, Ident, SetExpr, TableFactor};
-use meridian_sql_parser::fold;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator, Query, Select, SelectItem, SetExpr,
+    TableFactor,
+};
 use meridian_sql_parser::inspect::visit_own_expressions;
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::output_names::shown;
 use super::whole_rows::{Records, alias, renamed};
 use super::{aliases, join_using};
+
+/// The names of a FROM item and of one of its columns.
+type Source = (String, String);
 
 /// Checks the SELECTs of one query level. Their wildcards must not be expanded yet.
 pub(super) fn check(records: &Records<'_>, body: &SetExpr) -> ControlFlow<SqlError> {
@@ -22,11 +29,9 @@ pub(super) fn check(records: &Records<'_>, body: &SetExpr) -> ControlFlow<SqlErr
             open.extend([&**left, right]);
         }
         let SetExpr::Select(select) = body else { continue };
-        for (table, repeated) in
-            aliases::factors(select).filter_map(|it| repeated_names(records, it))
-        {
+        for (table, ambiguous) in aliases::factors(select).filter_map(|it| in_factor(records, it)) {
             let check = |expr: &Expr| match column_of(expr, &table) {
-                Some(name) if repeated.contains(&name) => {
+                Some(name) if ambiguous.contains(&name) => {
                     let message = format!("column reference \"{name}\" is ambiguous");
                     ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message))
                 }
@@ -57,24 +62,148 @@ fn column_of(expr: &Expr, table: &Ident) -> Option<String> {
     }
 }
 
-/// The alias of a FROM item and the names that several of its columns have, if there are any.
-fn repeated_names(
-    records: &Records<'_>,
-    factor: &TableFactor,
-) -> Option<(Ident, BTreeSet<String>)> {
-    let (table, columns) = match factor {
+/// The alias of a FROM item and its ambiguous column names, if there are any.
+fn in_factor(records: &Records<'_>, factor: &TableFactor) -> Option<(Ident, BTreeSet<String>)> {
+    let (table, names) = match factor {
         TableFactor::NestedJoin { table_with_joins, alias: Some(alias) } => {
-            let columns = join_using::joined(records, &mut table_with_joins.clone()).ok()??;
-            (
-                alias.name.clone(),
-                renamed(columns.into_iter().map(|it| it.name).collect(), Some(alias)),
-            )
+            let all = build::select(vec![build::wildcard()], vec![*table_with_joins.clone()], None);
+            let columns = renamed(records.of_body(&all.body)?, Some(alias));
+            (alias.name.clone(), in_query(records, &all, &columns))
         }
-        TableFactor::Table { name, .. } if !records.is_with_query(name) => return None,
-        _ => (alias(factor)?, records.columns(factor)?),
+        TableFactor::Derived { subquery, .. } => {
+            (alias(factor)?, in_query(records, subquery, &records.columns(factor)?))
+        }
+        TableFactor::Table { name, alias: given, .. } => {
+            let defined = &records.with_query(name)?.ambiguous;
+            let is_given = |name: &String| {
+                given.iter().flat_map(|it| &it.columns).any(|it| fold(&it.name) == *name)
+            };
+            let mut names = differing(&records.columns(factor)?, &[]);
+            names.retain(|name| defined.contains(name) || is_given(name));
+            (alias(factor)?, names)
+        }
+        _ => return None,
     };
-    let mut seen = BTreeSet::new();
-    let names = columns.iter().map(|it| shown(&fold(it)).to_owned());
-    let repeated: BTreeSet<_> = names.filter(|name| !seen.insert(name.clone())).collect();
-    (!repeated.is_empty()).then_some((table, repeated))
+    (!names.is_empty()).then_some((table, names))
+}
+
+/// The ambiguous names among the output columns of a query that `records` has not entered.
+pub(super) fn in_query(
+    records: &Records<'_>,
+    query: &Query,
+    columns: &[Ident],
+) -> BTreeSet<String> {
+    let repeated = differing(columns, &[]);
+    if repeated.is_empty() {
+        repeated
+    } else {
+        in_body(&records.inside(query, true), &query.body, columns)
+    }
+}
+
+/// The ambiguous names among the output columns of a query's body.
+pub(super) fn in_body(
+    records: &Records<'_>,
+    body: &SetExpr,
+    columns: &[Ident],
+) -> BTreeSet<String> {
+    match body {
+        SetExpr::Select(select) => {
+            differing(columns, &sources(records, select).unwrap_or_default())
+        }
+        SetExpr::Query(query) => in_query(records, query, columns),
+        SetExpr::SetOperation { left, right, .. } => {
+            &in_body(records, left, columns) | &in_body(records, right, columns)
+        }
+        _ => differing(columns, &[]),
+    }
+}
+
+/// The names of several columns whose sources are different or unknown.
+fn differing(columns: &[Ident], sources: &[Option<Source>]) -> BTreeSet<String> {
+    let (mut seen, mut names) = (BTreeMap::new(), BTreeSet::new());
+    for (position, column) in columns.iter().enumerate() {
+        let name = shown(&fold(column)).to_owned();
+        let source = sources.get(position).and_then(Option::as_ref);
+        if seen.insert(name.clone(), source).is_some_and(|last| last.is_none() || last != source) {
+            names.insert(name);
+        }
+    }
+    names
+}
+
+/// The input column that each output column copies. Columns that WHERE or an inner join equates get
+/// the same source.
+fn sources(records: &Records<'_>, select: &Select) -> Option<Vec<Option<Source>>> {
+    let (mut from, mut inputs) = (select.from.clone(), Vec::new());
+    for table in &mut from {
+        inputs.extend(join_using::joined(records, table).ok()??);
+    }
+    let ambiguous: BTreeSet<Source> = aliases::factors(select)
+        .filter_map(|factor| in_factor(records, factor))
+        .flat_map(|(table, names)| names.into_iter().map(move |name| (fold(&table), name)))
+        .collect();
+    let source = |expr: &Expr| {
+        let expr = match expr {
+            Expr::Identifier(name) => &inputs.iter().find(|it| fold(&it.name) == fold(name))?.value,
+            other => other,
+        };
+        let Expr::CompoundIdentifier(path) = join_using::first_column(expr) else { return None };
+        let [.., table, column] = &path[..] else { return None };
+        // Tables in different schemas may have the same name.
+        let namesakes =
+            aliases::factors(select).filter_map(alias).filter(|it| fold(it) == fold(table));
+        let source = (fold(table), shown(&fold(column)).to_owned());
+        (namesakes.count() == 1 && !ambiguous.contains(&source)).then_some(source)
+    };
+
+    let joins = from.iter().flat_map(|table| &table.joins);
+    let inner = joins.filter_map(|join| match &join.join_operator {
+        JoinOperator::Join(JoinConstraint::On(on))
+        | JoinOperator::Inner(JoinConstraint::On(on)) => Some(on),
+        _ => None,
+    });
+    let mut conditions: Vec<&Expr> = inner.chain(&select.selection).collect();
+    let mut equal = Equivalences::default();
+    while let Some(condition) = conditions.pop() {
+        match condition {
+            Expr::Nested(inner) => conditions.push(inner),
+            Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
+                conditions.extend([&**left, right]);
+            }
+            Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
+                if let (Some(left), Some(right)) = (source(left), source(right)) {
+                    equal.unite(left, right);
+                }
+            }
+            _ => {}
+        }
+    }
+    let of_item = |item: &SelectItem| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+            source(expr).map(|it| equal.representative(it))
+        }
+        _ => None,
+    };
+    Some(join_using::expand_wildcards(records, select)?.iter().map(of_item).collect())
+}
+
+/// Classes of equal columns. Each column maps to another of its class, except for the representative.
+#[derive(Default)]
+struct Equivalences(BTreeMap<Source, Source>);
+
+impl Equivalences {
+    fn representative(&self, mut column: Source) -> Source {
+        while let Some(next) = self.0.get(&column) {
+            column.clone_from(next);
+        }
+        column
+    }
+
+    fn unite(&mut self, one: Source, other: Source) {
+        let (one, other) = (self.representative(one), self.representative(other));
+        if one != other {
+            self.0.insert(one, other);
+        }
+    }
 }

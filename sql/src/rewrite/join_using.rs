@@ -27,7 +27,7 @@ use meridian_sql_parser::{build, fold, limits};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::output_names::{beside, shown};
-use super::whole_rows::{Records, alias};
+use super::whole_rows::{Records, alias, wildcard_table};
 
 /// The operators that make one column of two, once the planner knows their types: that of an inner
 /// join, and that of a left or right join.
@@ -47,11 +47,21 @@ pub(super) fn first_column(mut expr: &Expr) -> &Expr {
     expr
 }
 
+/// Compares two expressions, and columns regardless of quoting.
+pub(super) fn is_same(one: &Expr, other: &Expr) -> bool {
+    match (one, other) {
+        (Expr::CompoundIdentifier(one), Expr::CompoundIdentifier(other)) => {
+            one.iter().map(fold).eq(other.iter().map(fold))
+        }
+        _ => one == other,
+    }
+}
+
 /// A column of a join.
 #[derive(Debug)]
 pub(super) struct Column {
     pub(crate) name: Ident,
-    value: Expr,
+    pub(super) value: Expr,
     /// Whether it was made of two.
     merged: bool,
 }
@@ -122,7 +132,26 @@ pub(super) fn all_columns(records: &Records<'_>, select: &Select) -> Option<Vec<
     Some(columns)
 }
 
-pub(super) fn of_factor(
+/// The select list with its wildcards expanded, if their columns are known.
+pub(super) fn expand_wildcards(records: &Records<'_>, select: &Select) -> Option<Vec<SelectItem>> {
+    let mut items = Vec::new();
+    for item in &select.projection {
+        let columns = match item {
+            SelectItem::Wildcard(_) => all_columns(records, select)?,
+            SelectItem::QualifiedWildcard(table, _) => {
+                of_factor(records, &mut wildcard_table(select, table)?.clone()).ok()??
+            }
+            _ => {
+                items.push(item.clone());
+                continue;
+            }
+        };
+        items.extend(columns.iter().map(Column::item));
+    }
+    Some(items)
+}
+
+fn of_factor(
     records: &Records<'_>,
     factor: &mut TableFactor,
 ) -> Result<Option<Vec<Column>>, SqlError> {
@@ -344,7 +373,7 @@ pub(super) struct Merged<'r, 's> {
     /// All columns of FROM.
     columns: Vec<Column>,
     /// The merged columns whose names are unambiguous.
-    values: BTreeMap<String, Expr>,
+    pub(super) values: BTreeMap<String, Expr>,
     /// The columns of the subqueries around the present place; nothing if some aren't known.
     inside: Vec<Option<BTreeSet<String>>>,
 }

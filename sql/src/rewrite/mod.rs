@@ -11,6 +11,7 @@ mod ambiguity;
 pub(crate) mod catalog_queries;
 pub(crate) mod dialect;
 pub(crate) mod join_using;
+mod merged_grouping;
 pub(crate) mod output_names;
 mod qualify;
 mod select_lists;

@@ -7,16 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, GroupByExpr, Ident, OrderByKind, Query, Select, SelectItem, SetExpr,
+    Distinct, Expr, GroupByExpr, Ident, OrderBy, OrderByExpr, OrderByKind, Query, Select,
+    SelectItem, SetExpr,
 };
 use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::dialect::by_number;
+use super::dialect::{by_number, output_column};
 use super::join_using::{self, Merged, merges};
 use super::output_names::{beside, shown};
-use super::whole_rows::{Records, wildcard_table};
+use super::whole_rows::Records;
+use super::{ambiguity, merged_grouping};
 
 /// Where a query stands in its statement.
 #[derive(Clone, Copy, PartialEq)]
@@ -50,14 +52,24 @@ pub(super) fn rewrite(
     may_rename: bool,
 ) -> ControlFlow<SqlError, Deferred> {
     let mut deferred = Deferred::new();
+    let is_select = matches!(*query.body, SetExpr::Select(_));
+    if !is_select || position == Position::Branch || has_merged_output(&mut query.body) {
+        sort_by_first_copy(records, query);
+    }
     if let SetExpr::Select(select) = query.body.as_mut() {
         let merged = rewrite_select(records, select, position, may_rename)?;
+        if let Some(merged) = &merged {
+            sort_by_merged_column(select, query.order_by.as_mut(), merged);
+        }
         if merged.is_some() || position == Position::Branch {
             // The columns of `*` have positions now.
             by_number(query)?;
         }
         if let Some(mut merged) = merged {
             let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
+            if let SetExpr::Select(select) = query.body.as_mut() {
+                merged_grouping::complete(records, select, query.order_by.as_ref(), &merged);
+            }
         }
         return ControlFlow::Continue(deferred);
     }
@@ -76,7 +88,11 @@ pub(super) fn rewrite(
             SetExpr::SetOperation { left, right, .. } => {
                 branches.extend([(&mut **right, true), (left, may_rename)]);
             }
-            SetExpr::Select(select) => drop(rewrite_select(records, select, position, may_rename)?),
+            SetExpr::Select(select) => {
+                if let Some(merged) = rewrite_select(records, select, position, may_rename)? {
+                    merged_grouping::complete(records, select, None, &merged);
+                }
+            }
             SetExpr::Query(inner) => {
                 deferred.insert(std::ptr::from_ref::<Query>(inner).addr(), (position, may_rename));
             }
@@ -113,21 +129,7 @@ fn rewrite_select<'r, 's>(
 /// The select list with its wildcards expanded, and a hidden suffix on each repetition of a column's name.
 /// `None` if no name is repeated, if the columns of a wildcard are unknown, or if a repeated alias is a key.
 fn without_repeated_names(records: &Records<'_>, select: &Select) -> Option<Vec<SelectItem>> {
-    let mut items = Vec::new();
-    for item in &select.projection {
-        let columns = match item {
-            SelectItem::Wildcard(_) => join_using::all_columns(records, select)?,
-            SelectItem::QualifiedWildcard(table, _) => {
-                join_using::of_factor(records, &mut wildcard_table(select, table)?.clone())
-                    .ok()??
-            }
-            _ => {
-                items.push(item.clone());
-                continue;
-            }
-        };
-        items.extend(columns.iter().map(join_using::Column::item));
-    }
+    let mut items = join_using::expand_wildcards(records, select)?;
     let (mut taken, mut is_changed) = (BTreeSet::new(), false);
     for (position, item) in items.iter_mut().enumerate() {
         let (expr, name) = match &*item {
@@ -161,6 +163,47 @@ fn is_key(select: &Select, name: &Ident) -> bool {
         || matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if lists(keys))
 }
 
+fn sort_keys(order_by: Option<&mut OrderBy>) -> &mut [OrderByExpr] {
+    match order_by.map(|it| &mut it.kind) {
+        Some(OrderByKind::Expressions(keys)) => keys,
+        _ => &mut [],
+    }
+}
+
+/// Replaces a sort key that names several equal output columns with the position of the first.
+fn sort_by_first_copy(records: &Records<'_>, query: &mut Query) {
+    if matches!(&*query.body, SetExpr::Select(it) if matches!(it.distinct, Some(Distinct::On(_)))) {
+        return;
+    }
+    for key in sort_keys(query.order_by.as_mut()) {
+        let Expr::Identifier(name) = &key.expr else { continue };
+        let (name, columns) = (fold(name), records.of_body(&query.body).unwrap_or_default());
+        let name = shown(&name);
+        let mut copies = (1..).zip(&columns).filter(|(_, column)| shown(&fold(column)) == name);
+        if let (Some((first, _)), Some(_)) = (copies.next(), copies.next())
+            && !ambiguity::in_body(records, &query.body, &columns).contains(name)
+        {
+            key.expr = build::number(first);
+        }
+    }
+}
+
+/// Resolves a sort key that names several output columns to the merged column of that name, as in
+/// `SELECT a.*, b.* FROM a LEFT JOIN b USING (k) ORDER BY k`.
+fn sort_by_merged_column(select: &Select, order_by: Option<&mut OrderBy>, merged: &Merged<'_, '_>) {
+    for key in sort_keys(order_by) {
+        let Expr::Identifier(name) = &key.expr else { continue };
+        let name = fold(name);
+        let outputs = select.projection.iter().filter_map(output_column);
+        if let Some(value) = merged.values.get(&name)
+            && outputs.filter(|(own, _)| *own == name).count() > 1
+        {
+            // `by_number` finds a selected column only by its plain name.
+            key.expr = join_using::first_column(value).clone();
+        }
+    }
+}
+
 /// Refuses ambiguous names in a set operation's ORDER BY. With `to_positions`, replaces the other names with
 /// positions. Returns whether all keys are positions.
 fn resolve_sort_keys(
@@ -168,10 +211,10 @@ fn resolve_sort_keys(
     query: &mut Query,
     to_positions: bool,
 ) -> ControlFlow<SqlError, bool> {
-    let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|it| &mut it.kind)
-    else {
+    let keys = sort_keys(query.order_by.as_mut());
+    if keys.is_empty() {
         return ControlFlow::Continue(true);
-    };
+    }
     let columns = records.of_body(&query.body).unwrap_or_default();
     for key in keys.iter_mut() {
         let Expr::Identifier(name) = &key.expr else { continue };

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr,
+    AccessExpr, BinaryOperator, CaseWhen, Cte, Expr, Function, FunctionArg, FunctionArgExpr,
     FunctionArguments, Ident, JoinOperator, ObjectName, ObjectNamePart, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind as Wildcard, SetExpr, TableAlias, TableAliasColumnDef,
     TableFactor, TableWithJoins, Value, Visitor, VisitorMut,
@@ -23,7 +23,7 @@ use meridian_sql_types::SqlError;
 use super::dialect::name_fields;
 use super::output_names::{beside, shown};
 use super::select_lists::{self, Position, has_merged_output};
-use super::with_scope::WithScope;
+use super::with_scope::{Definition, WithScope};
 use super::{Resolver, aliases, ambiguity, join_using};
 
 type Columns = Vec<Ident>;
@@ -60,13 +60,13 @@ impl VisitorMut for Records<'_> {
         let may_rename =
             self.queries.enter(query.with.as_ref()) | std::mem::take(&mut self.may_rename);
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-            let columns = self.of_query(&table.query, Some(&table.alias));
-            if let Some(columns) = &columns {
+            let definition = self.definition(table, true);
+            if let Some(columns) = &definition.columns {
                 let renamed = self.unhide(&mut table.query, false)
                     || has_merged_output(&mut table.query.body);
                 complete(&mut table.alias, columns, renamed);
             }
-            self.queries.define(fold(&table.alias.name), columns);
+            self.queries.define(definition);
         }
         ambiguity::check(self, &query.body)?;
         let outermost = std::mem::take(&mut self.outermost);
@@ -272,15 +272,19 @@ impl<'s> Records<'s> {
         })
     }
 
-    /// Whether a name in FROM is that of a WITH query.
-    pub(super) fn is_with_query(&self, name: &ObjectName) -> bool {
-        name.0.len() == 1 && last(name).is_some_and(|it| self.queries.contains(&fold(it)))
+    /// The WITH query that a name in FROM refers to.
+    pub(super) fn with_query(&self, name: &ObjectName) -> Option<&Definition> {
+        self.queries.get(&fold(last(name).filter(|_| name.0.len() == 1)?))
+    }
+
+    pub(super) fn is_aggregate(&self, function: &ObjectName) -> bool {
+        last(function).is_some_and(|name| self.resolver.is_aggregate(&fold(name)))
     }
 
     /// The columns of the table or view with this alias. Its row type ignores the aliases of columns.
     fn declared_columns(&self, table: &Ident) -> Option<Columns> {
         match self.around.last()?.iter().find(|it| alias(it).as_ref() == Some(table))? {
-            TableFactor::Table { name, args: None, .. } if !self.is_with_query(name) => {
+            TableFactor::Table { name, args: None, .. } if self.with_query(name).is_none() => {
                 self.columns(&build::table(name.clone(), None, None))
             }
             _ => None,
@@ -303,15 +307,29 @@ impl<'s> Records<'s> {
 
     /// The columns of a query, if they can be told from its text.
     fn of_query(&self, query: &Query, alias: Option<&TableAlias>) -> Option<Columns> {
-        let Some(with) = &query.with else {
-            return Some(renamed(self.of_body(&query.body)?, alias));
+        let columns = match query.with {
+            Some(_) => self.inside(query, false).of_body(&query.body),
+            None => self.of_body(&query.body),
         };
+        Some(renamed(columns?, alias))
+    }
+
+    /// The scope of a query's body, with its WITH queries. Their ambiguous names are found only on
+    /// request, because that search looks up columns again.
+    pub(super) fn inside(&self, query: &Query, finds_ambiguous: bool) -> Self {
         let mut inner = Records::new(self.resolver, self.queries.clone());
-        for table in &with.cte_tables {
-            let columns = inner.of_query(&table.query, Some(&table.alias));
-            inner.queries.define(fold(&table.alias.name), columns);
+        for table in query.with.iter().flat_map(|with| &with.cte_tables) {
+            let definition = inner.definition(table, finds_ambiguous);
+            inner.queries.define(definition);
         }
-        Some(renamed(inner.of_body(&query.body)?, alias))
+        inner
+    }
+
+    fn definition(&self, table: &Cte, finds_ambiguous: bool) -> Definition {
+        let columns = self.of_query(&table.query, Some(&table.alias));
+        let searched = columns.as_deref().filter(|_| finds_ambiguous).unwrap_or_default();
+        let ambiguous = ambiguity::in_query(self, &table.query, searched);
+        Definition { name: fold(&table.alias.name), columns, ambiguous }
     }
 
     pub(super) fn of_body(&self, body: &SetExpr) -> Option<Columns> {
@@ -349,12 +367,12 @@ impl<'s> Records<'s> {
         match factor {
             TableFactor::Derived { subquery, alias, .. } => self.of_query(subquery, alias.as_ref()),
             TableFactor::Table { name, alias, args: None, .. } => {
+                if let Some(definition) = self.with_query(name) {
+                    return Some(renamed(definition.columns.clone()?, alias.as_ref()));
+                }
                 let parts: Option<Vec<String>> =
                     name.0.iter().map(|part| part.as_ident().map(fold)).collect();
                 let name = match parts?.as_slice() {
-                    [table] if self.queries.contains(table) => {
-                        return Some(renamed(self.queries.columns(table)?, alias.as_ref()));
-                    }
                     [table] => TableReference::bare(table.clone()),
                     [schema, table] => TableReference::partial(schema.clone(), table.clone()),
                     _ => return None,

@@ -1,11 +1,19 @@
 //! Tracks which WITH queries are in scope while a visitor walks a statement.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use datafusion::sql::sqlparser::ast::{Ident, With};
 
-/// The name of a WITH query, and its columns if they can be told from its text.
-type Definition = (String, Option<Vec<Ident>>);
+/// A WITH query.
+#[derive(Clone)]
+pub(super) struct Definition {
+    pub(super) name: String,
+    /// `None` if the query's text does not show them.
+    pub(super) columns: Option<Vec<Ident>>,
+    /// The names that several different columns have.
+    pub(super) ambiguous: BTreeSet<String>,
+}
 
 #[derive(Clone, Default)]
 pub(super) struct WithScope {
@@ -33,7 +41,7 @@ impl WithScope {
         let inherited = position.unwrap_or(self.visible.len());
         let count = with.filter(|it| !it.recursive).map_or(0, |it| it.cte_tables.len());
         let hidden = self.visible.split_off(inherited);
-        let is_known = matches!(hidden.first(), Some((_, Some(_))));
+        let is_known = hidden.first().is_some_and(|it| it.columns.is_some());
         self.levels.push(Level { inherited, hidden, unvisited: inherited..inherited + count });
         is_known
     }
@@ -44,15 +52,11 @@ impl WithScope {
         }
     }
 
-    pub(super) fn define(&mut self, name: String, columns: Option<Vec<Ident>>) {
-        self.visible.push((name, columns));
+    pub(super) fn define(&mut self, definition: Definition) {
+        self.visible.push(definition);
     }
 
-    pub(super) fn contains(&self, name: &str) -> bool {
-        self.visible.iter().any(|(own, _)| own == name)
-    }
-
-    pub(super) fn columns(&self, name: &str) -> Option<Vec<Ident>> {
-        self.visible.iter().rfind(|(own, _)| own == name)?.1.clone()
+    pub(super) fn get(&self, name: &str) -> Option<&Definition> {
+        self.visible.iter().rfind(|it| it.name == name)
     }
 }

@@ -12,7 +12,7 @@ mod values;
 mod windows;
 
 pub(crate) use clauses::in_dependency_order;
-pub(super) use order::by_number;
+pub(super) use order::{by_number, output_column};
 pub(super) use rows::name_fields;
 pub(super) use table_functions::returns_sets;
 

@@ -12,11 +12,11 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
-use crate::rewrite::join_using::first_column;
+use crate::rewrite::join_using::{first_column, is_same};
 use crate::rewrite::output_names::shown;
 
 /// The name and the expression of a column of the result.
-fn column(item: &SelectItem) -> Option<(String, &Expr)> {
+pub(crate) fn output_column(item: &SelectItem) -> Option<(String, &Expr)> {
     match item {
         SelectItem::ExprWithAlias { expr, alias } => Some((shown(&fold(alias)).to_owned(), expr)),
         SelectItem::UnnamedExpr(expr) => {
@@ -52,7 +52,7 @@ pub(super) fn unwrap(expr: &mut Expr) {
 /// Puts numbers for what is selected; an error if a name is that of different columns.
 pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
     let SetExpr::Select(select) = query.body.as_ref() else { return ControlFlow::Continue(()) };
-    let columns: Option<Vec<_>> = select.projection.iter().map(column).collect();
+    let columns: Option<Vec<_>> = select.projection.iter().map(output_column).collect();
     let Some(OrderByKind::Expressions(by)) = query.order_by.as_mut().map(|order| &mut order.kind)
     else {
         return ControlFlow::Continue(());
@@ -86,7 +86,10 @@ pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
         };
         let found = named
             .or_else(|| {
-                columns.iter().enumerate().find(|(_, column)| *first_column(column.1) == by.expr)
+                columns
+                    .iter()
+                    .enumerate()
+                    .find(|(_, column)| is_same(first_column(column.1), &by.expr))
             })
             .map(|(place, _)| place + 1);
         if let Some(place) = found {
