@@ -40,6 +40,7 @@ pub(super) async fn campaign_until_led(queue: Weak<ElectionQueue>, replica: Repl
         // whole election timeout.
         _ => rng.random_range(shortest..longest),
     };
+    let mut last_role = role;
     loop {
         group.env.sleep(pause).await;
         pause = rng.random_range(shortest..longest);
@@ -49,7 +50,12 @@ pub(super) async fn campaign_until_led(queue: Weak<ElectionQueue>, replica: Repl
             group.liveness.set_campaigning(false);
             return;
         }
+        let is_new = std::mem::replace(&mut last_role, role) != role;
         if role != Role::Leaderless {
+            if is_new {
+                // Another replica has just been elected. Wait for its first heartbeat.
+                continue;
+            }
             instance.end_openraft_lease().await;
         }
         let _turn = queue.lock().await;

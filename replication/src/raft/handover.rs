@@ -30,7 +30,7 @@
 //! * Early votes are rare under load, because the target has seldom acknowledged `L` by step 1.
 //! * A target that does not get a majority of early votes in time asks for votes as in Raft. That
 //!   is always the case during joint consensus.
-//! * If the target fails, the other voters start an ordinary election a little later.
+//! * If the target fails, the other voters start an ordinary election after their timeout.
 
 use std::sync::{Arc, Mutex};
 

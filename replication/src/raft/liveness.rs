@@ -17,12 +17,12 @@
 //!   carry the commit index.
 //! * A follower considers its leader alive if it has received a group heartbeat in the current
 //!   term, and the node heartbeats of the leader's node still carry the same epoch. If the node
-//!   heartbeats stop for a randomized timeout, or carry a new epoch, the follower campaigns until
-//!   the group has a leader.
+//!   heartbeats stop for a randomized timeout, or the leader does not announce their new epoch to
+//!   the group, the follower campaigns until the group has a leader.
 //! * A node needs time to announce a new epoch to all groups that it leads. Followers therefore
-//!   accept another epoch until one election timeout after the change, or after the node's latest
-//!   announcement. Without this delay, each needless election would end the node's epoch again,
-//!   and cause more elections in its other groups.
+//!   wait until one election timeout after the change, or after the node's latest announcement to
+//!   another group. Without this delay, each needless election would end the node's epoch again,
+//!   and cause more elections. Followers do not wait for a node that has restarted.
 //! * A replica with a live leader refuses candidates (section 9.6 of Ongaro's dissertation), unless
 //!   the candidate has seen a later term.
 //! * A leader that cannot reach a majority accepts no proposals, as with etcd's `CheckQuorum`.
@@ -96,6 +96,10 @@ pub(super) enum Role {
 
 /// How many times a peer's timeout can be doubled.
 const MAX_DOUBLINGS: u32 = 2;
+
+/// A follower stops waiting for a new epoch's announcement once its group is more than this many
+/// epochs behind. The random epoch of a restarted node exceeds the limit at once.
+const MAX_EPOCH_LAG: u64 = 4;
 
 /// A doubled timeout is halved after heartbeats have been timely for this long.
 const DECAY: Duration = Duration::from_mins(1);
@@ -245,7 +249,8 @@ impl Liveness {
         let (Some(last), Some(peer)) = (last, self.peers.get(&leader)) else { return true };
         let Some((at, epoch)) = peer.heartbeat else { return true };
         let is_announcing = peer.new_epoch.is_some_and(|at| now.since(at) <= self.longest);
-        now.since(at) > peer.timeout || (epoch != last.epoch && !is_announcing)
+        let allowed_lag = if is_announcing { MAX_EPOCH_LAG } else { 0 };
+        now.since(at) > peer.timeout || epoch.abs_diff(last.epoch) > allowed_lag
     }
 }
 
@@ -294,6 +299,7 @@ mod tests {
             }
             assert_eq!(liveness.needs_election(at(now), FOLLOWER, Some(claim(7, 40))), now > 1_800);
             assert!(!liveness.needs_election(at(now), FOLLOWER, Some(claim(7, 41))));
+            assert!(liveness.needs_election(at(now), FOLLOWER, Some(claim(7, 9))), "a restart");
         }
     }
 
