@@ -118,24 +118,18 @@ pub(super) async fn plan_tablet(
         let range = table_range(new_table(id));
         node.new_tablet(id, range, root_key.clone(), change.clone())
     };
-    let plans = node.engine.layout.plans_tablets();
-    let id = take_tablet_id(
-        node,
-        waiter,
-        |id| id,
-        |id| {
-            if !plans {
-                // A `Planned` row exists so that the tablet's replicas can be removed if CREATE
-                // TABLE never commits. Calvin opens no replicas in advance, so it needs no such
-                // row. The CREATE TABLE transaction adds the tablet to the map.
-                return Ok(None);
-            }
-            let (descriptor, since) = (planned(id)?, node.clock().now().latest);
-            let row = DirectoryRow::Planned { descriptor, since };
-            Ok(Some(Mutation::Put { key: directory_key(id), value: encode(&row)? }))
-        },
-    );
-    let descriptor = planned(id.await?)?;
+    let planned_row = |id| {
+        // A `Planned` row exists so that the tablet's replicas can be removed if CREATE TABLE never
+        // commits. Calvin opens no replicas in advance, so it needs no such row. The CREATE TABLE
+        // transaction adds the tablet to the map.
+        if !node.engine.layout.plans_tablets() {
+            return Ok(None);
+        }
+        let (descriptor, since) = (planned(id)?, node.clock().now().latest);
+        let row = DirectoryRow::Planned { descriptor, since };
+        Ok(Some(Mutation::Put { key: directory_key(id), value: encode(&row)? }))
+    };
+    let descriptor = planned(take_tablet_id(node, waiter, |id| id, planned_row).await?)?;
     node.tablet_map.learn([DirectoryRow::Live(descriptor.clone())]);
     node.ensure_tablet(&descriptor).await?;
     Ok(descriptor)

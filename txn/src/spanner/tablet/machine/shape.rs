@@ -198,42 +198,33 @@ pub(super) fn move_decisions(
 /// Changes the tablet's placement, its target replicas or its preferred leader.
 pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<Event>) -> Outcome {
     state.check_frozen()?;
-    match command {
+    let (preferred_leader, target) = match command {
         Command::Place { placement, preferred_leader, target } => {
             state.descriptor.placement = placement;
-            state.descriptor.preferred_leader = preferred_leader;
-            state.descriptor.generation = state.descriptor.generation.next();
-            state.target =
-                Some(target).filter(|target| state.joint || !target.is_met_by(&state.descriptor));
-            events.push(Event::Changed(state.descriptor.id));
-            Ok(state.last_write)
+            (preferred_leader, Some(target))
         }
         Command::Move { .. } if state.target.is_some() || state.joint => {
             let reason = "its replicas are being moved".to_owned();
-            Err(TxnError::Unavailable { tablet: state.descriptor.id, reason })
+            return Err(TxnError::Unavailable { tablet: state.descriptor.id, reason });
         }
         Command::Move { generation, preferred_leader, target }
         | Command::Relocate { generation, preferred_leader, target } => {
             if generation != state.descriptor.generation {
                 return Err(state.moved());
             }
-            state.descriptor.preferred_leader = preferred_leader;
-            state.descriptor.generation = generation.next();
-            state.target =
-                Some(target).filter(|target| state.joint || !target.is_met_by(&state.descriptor));
-            events.push(Event::Changed(state.descriptor.id));
-            Ok(state.last_write)
+            (preferred_leader, Some(target))
         }
-        Command::Prefer { leader } => {
-            if state.descriptor.preferred_leader != leader {
-                state.descriptor.preferred_leader = leader;
-                state.descriptor.generation = state.descriptor.generation.next();
-                events.push(Event::Changed(state.descriptor.id));
-            }
-            Ok(state.last_write)
-        }
-        _ => Err(TxnError::Internal("not a change of the plan".to_owned())),
+        Command::Prefer { leader } if state.descriptor.preferred_leader != leader => (leader, None),
+        Command::Prefer { .. } => return Ok(state.last_write),
+        _ => return Err(TxnError::Internal("not a change of the plan".to_owned())),
+    };
+    state.descriptor.preferred_leader = preferred_leader;
+    state.descriptor.generation = state.descriptor.generation.next();
+    if target.is_some() {
+        state.target = target.filter(|target| state.joint || !target.is_met_by(&state.descriptor));
     }
+    events.push(Event::Changed(state.descriptor.id));
+    Ok(state.last_write)
 }
 
 /// Stops a tablet from serving, so that it can be merged into the tablet `into`, and returns the
