@@ -7,19 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator, Query, Select, SelectItem, SetExpr,
-    TableFactor,
+    BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator, Query, Select, SetExpr, TableFactor,
+    TableWithJoins,
 };
-use meridian_sql_parser::inspect::visit_own_expressions;
+use meridian_sql_parser::inspect::{has_subquery, visit_own_expressions};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
+use super::dialect::output_column;
+use super::merged_grouping::has_grouping_sets;
 use super::output_names::shown;
 use super::whole_rows::{Records, alias, renamed};
 use super::{aliases, join_using};
 
-/// The names of a FROM item and of one of its columns.
-type Source = (String, String);
+/// Where the values of an output column come from.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    /// The names of a FROM item and of one of its columns.
+    Column(String, String),
+    Computed(Box<Expr>),
+}
 
 /// Checks the SELECTs of one query level. Their wildcards must not be expanded yet.
 pub(super) fn check(records: &Records<'_>, body: &SetExpr) -> ControlFlow<SqlError> {
@@ -132,60 +139,97 @@ fn differing(columns: &[Ident], sources: &[Option<Source>]) -> BTreeSet<String> 
     names
 }
 
-/// The input column that each output column copies. Columns that WHERE or an inner join equates get
-/// the same source.
+/// A source for each output column, such that columns with the same source are equal: they copy one
+/// input column, repeat one expression, or are equated by WHERE or an inner join.
 fn sources(records: &Records<'_>, select: &Select) -> Option<Vec<Option<Source>>> {
+    if has_grouping_sets(select) {
+        return None;
+    }
     let (mut from, mut inputs) = (select.from.clone(), Vec::new());
     for table in &mut from {
         inputs.extend(join_using::joined(records, table).ok()??);
     }
-    let ambiguous: BTreeSet<Source> = aliases::factors(select)
+    let (factors, conditions) = flatten(&from);
+    let ambiguous: BTreeSet<Source> = factors
+        .iter()
         .filter_map(|factor| in_factor(records, factor))
-        .flat_map(|(table, names)| names.into_iter().map(move |name| (fold(&table), name)))
+        .flat_map(|(table, names)| {
+            names.into_iter().map(move |name| Source::Column(fold(&table), name))
+        })
         .collect();
-    let source = |expr: &Expr| {
+    let source = |mut expr: &Expr| {
+        while let Expr::Nested(inner) = expr {
+            expr = inner;
+        }
         let expr = match expr {
             Expr::Identifier(name) => &inputs.iter().find(|it| fold(&it.name) == fold(name))?.value,
             other => other,
         };
-        let Expr::CompoundIdentifier(path) = join_using::first_column(expr) else { return None };
+        let Expr::CompoundIdentifier(path) = join_using::first_column(expr) else {
+            return is_repeatable(records, expr).then(|| Source::Computed(Box::new(expr.clone())));
+        };
         let [.., table, column] = &path[..] else { return None };
         // Tables in different schemas may have the same name.
         let namesakes =
-            aliases::factors(select).filter_map(alias).filter(|it| fold(it) == fold(table));
-        let source = (fold(table), shown(&fold(column)).to_owned());
+            factors.iter().filter_map(|it| alias(it)).filter(|it| fold(it) == fold(table));
+        let source = Source::Column(fold(table), shown(&fold(column)).to_owned());
         (namesakes.count() == 1 && !ambiguous.contains(&source)).then_some(source)
     };
 
-    let joins = from.iter().flat_map(|table| &table.joins);
-    let inner = joins.filter_map(|join| match &join.join_operator {
-        JoinOperator::Join(JoinConstraint::On(on))
-        | JoinOperator::Inner(JoinConstraint::On(on)) => Some(on),
-        _ => None,
-    });
-    let mut conditions: Vec<&Expr> = inner.chain(&select.selection).collect();
     let mut equal = Equivalences::default();
-    while let Some(condition) = conditions.pop() {
-        match condition {
-            Expr::Nested(inner) => conditions.push(inner),
-            Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
-                conditions.extend([&**left, right]);
-            }
-            Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
-                if let (Some(left), Some(right)) = (source(left), source(right)) {
-                    equal.unite(left, right);
-                }
-            }
-            _ => {}
+    for (left, right) in conditions.into_iter().chain(&select.selection).flat_map(equalities) {
+        // An outer join may make a column NULL, but not the constant that it was compared with.
+        if let (Some(left @ Source::Column(..)), Some(right @ Source::Column(..))) =
+            (source(left), source(right))
+        {
+            equal.unite(left, right);
         }
     }
-    let of_item = |item: &SelectItem| match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
-            source(expr).map(|it| equal.representative(it))
+    let of_item = |item| Some(equal.representative(source(output_column(item)?.1)?));
+    let items = join_using::expand_wildcards(records, select)?;
+    Some(items.iter().map(of_item).collect())
+}
+
+/// The items of FROM and the conditions of its inner joins, including those in parentheses.
+fn flatten(from: &[TableWithJoins]) -> (Vec<&TableFactor>, Vec<&Expr>) {
+    let (mut open, mut factors, mut conditions) = (Vec::from_iter(from), Vec::new(), Vec::new());
+    while let Some(TableWithJoins { relation, joins }) = open.pop() {
+        for factor in joins.iter().map(|join| &join.relation).chain([relation]) {
+            match factor {
+                TableFactor::NestedJoin { table_with_joins, alias: None } => {
+                    open.push(table_with_joins)
+                }
+                _ => factors.push(factor),
+            }
         }
-        _ => None,
+        conditions.extend(joins.iter().filter_map(|join| match &join.join_operator {
+            JoinOperator::Join(JoinConstraint::On(on))
+            | JoinOperator::Inner(JoinConstraint::On(on)) => Some(on),
+            _ => None,
+        }));
+    }
+    (factors, conditions)
+}
+
+/// The pairs of expressions that are equal wherever a condition holds.
+fn equalities(condition: &Expr) -> Vec<(&Expr, &Expr)> {
+    match condition {
+        Expr::Nested(inner) => equalities(inner),
+        Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
+            [equalities(left), equalities(right)].concat()
+        }
+        Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => vec![(left, right)],
+        _ => Vec::new(),
+    }
+}
+
+/// Whether two copies of an expression have the same value in each row.
+fn is_repeatable(records: &Records<'_>, expr: &Expr) -> bool {
+    let find_volatile = |part: &Expr| match part {
+        Expr::Function(call) if records.is_volatile(&call.name) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
     };
-    Some(join_using::expand_wildcards(records, select)?.iter().map(of_item).collect())
+    !has_subquery(expr) && visit_own_expressions(expr, find_volatile).is_continue()
 }
 
 /// Classes of equal columns. Each column maps to another of its class, except for the representative.

@@ -26,7 +26,7 @@ use meridian_sql_parser::walk::{WalkMut, visit_expressions};
 use meridian_sql_parser::{build, fold, limits};
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::output_names::{beside, shown};
+use super::output_names::beside;
 use super::whole_rows::{Records, alias, wildcard_table};
 
 /// The operators that make one column of two, once the planner knows their types: that of an inner
@@ -45,6 +45,14 @@ pub(super) fn first_column(mut expr: &Expr) -> &Expr {
         expr = left;
     }
     expr
+}
+
+/// A selected expression without its [`NAMED`] operator.
+pub(super) fn without_name(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::BinaryOp { left, op: BinaryOperator::Custom(op), .. } if op == NAMED => left,
+        _ => expr,
+    }
 }
 
 /// Compares two expressions, and columns regardless of quoting.
@@ -250,11 +258,11 @@ fn both(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
 }
 
-/// Gives the aliased items of a select list names that no input column has.
-pub(super) fn set_apart(select: &mut Select) {
+/// Renames the aliases in a select list that are also the names of input columns.
+pub(super) fn set_apart(select: &mut Select, merged: &Merged<'_, '_>) {
     for item in &mut select.projection {
         if let SelectItem::ExprWithAlias { alias, .. } = item
-            && shown(&alias.value) == alias.value
+            && merged.columns.iter().any(|column| fold(&column.name) == fold(alias))
         {
             *alias = beside(alias);
         }

@@ -2,68 +2,63 @@
 //! from, and the reverse.
 //!
 //! In `SELECT a.k FROM a JOIN b USING (k) GROUP BY k`, the two are one column unless `b.k` has a wider
-//! type. PostgreSQL then refuses the query. Meridian groups by both, as released programs expect.
+//! type. PostgreSQL then refuses the query, but released programs may use it. Meridian groups by both
+//! columns, provided that this cannot split a group.
 
-use std::ops::ControlFlow;
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, GroupByExpr, Select, Value};
+use meridian_sql_parser::build;
 
-use datafusion::sql::sqlparser::ast::{Expr, GroupByExpr, OrderBy, Select, Visitor};
-use meridian_sql_parser::walk::Walk;
+use super::dialect::output_column;
+use super::join_using::{Merged, first_column, is_same, without_name};
 
-use super::join_using::{Merged, first_column, is_same};
-use super::whole_rows::Records;
+/// The operator that gives its left operand if the cast to the right operand's type loses nothing,
+/// and otherwise its right operand.
+pub(crate) const IF_DETERMINED_BY: &str = "if determined by";
 
-/// Adds the missing keys to the GROUP BY of a SELECT whose merged columns are written out.
-pub(super) fn complete(
-    records: &Records<'_>,
-    select: &mut Select,
-    order_by: Option<&OrderBy>,
-    merged: &Merged<'_, '_>,
-) {
-    let GroupByExpr::Expressions(keys, _) = &mut select.group_by else { return };
+pub(super) fn has_grouping_sets(select: &Select) -> bool {
+    let is_set =
+        |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_));
+    matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(is_set))
+}
+
+/// Adds the implied keys to the GROUP BY of a SELECT whose merged columns are written out.
+pub(super) fn complete(select: &mut Select, merged: &Merged<'_, '_>) {
+    // A grouping set may leave out one of the two columns, which is then NULL.
+    if has_grouping_sets(select) {
+        return;
+    }
     for value in merged.values.values() {
-        let source = first_column(value);
-        let wanted = match (keys.contains(value), keys.iter().any(|key| is_same(key, source))) {
-            (true, false) => source,
-            (false, true) => value,
+        let implied = match (groups_by(select, value), groups_by(select, first_column(value))) {
+            (true, false) => determined_source(value),
+            (false, true) => value.clone(),
             _ => continue,
         };
-        let mut search = Search { records, wanted, merged: value, skipped: 0 };
-        if select.projection.walk(&mut search).is_break()
-            || select.having.walk(&mut search).is_break()
-            || order_by.is_some_and(|it| it.walk(&mut search).is_break())
-        {
-            keys.push(wanted.clone());
+        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+            keys.push(implied);
         }
     }
 }
 
-/// Finds `wanted`, but not inside an aggregate, a subquery or the merged column.
-struct Search<'a, 's> {
-    records: &'a Records<'s>,
-    wanted: &'a Expr,
-    merged: &'a Expr,
-    /// How deep the visitor is inside one of those.
-    skipped: usize,
+fn groups_by(select: &Select, column: &Expr) -> bool {
+    let GroupByExpr::Expressions(keys, _) = &select.group_by else { return false };
+    keys.iter().any(|key| is_same(at_position(select, key).unwrap_or(key), column))
 }
 
-impl Visitor for Search<'_, '_> {
-    type Break = ();
+/// The selected expression that a number refers to, unless a wildcard precedes it.
+fn at_position<'s>(select: &'s Select, key: &Expr) -> Option<&'s Expr> {
+    let Expr::Value(key) = key else { return None };
+    let Value::Number(position, _) = &key.value else { return None };
+    let index = position.parse::<usize>().ok()?.checked_sub(1)?;
+    Some(without_name(select.projection.iter().map_while(output_column).nth(index)?.1))
+}
 
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        if self.skipped == 0 && is_same(expr, self.wanted) {
-            return ControlFlow::Break(());
-        }
-        let skips = match expr {
-            Expr::Function(call) => call.over.is_none() && self.records.is_aggregate(&call.name),
-            Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. } => true,
-            _ => expr == self.merged,
-        };
-        self.skipped += usize::from(skips || self.skipped > 0);
-        ControlFlow::Continue(())
+/// Follows a merged column back through its joins, as far as its value determines their columns.
+fn determined_source(mut value: &Expr) -> Expr {
+    let mut key = value.clone();
+    while let Expr::BinaryOp { left, .. } = value {
+        key =
+            build::binary(*left.clone(), BinaryOperator::Custom(IF_DETERMINED_BY.to_owned()), key);
+        value = left;
     }
-
-    fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
-        self.skipped = self.skipped.saturating_sub(1);
-        ControlFlow::Continue(())
-    }
+    key
 }

@@ -7,18 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, GroupByExpr, Ident, OrderBy, OrderByExpr, OrderByKind, Query, Select,
-    SelectItem, SetExpr,
+    Distinct, Expr, GroupByExpr, Ident, Query, Select, SelectItem, SetExpr,
 };
+use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::WalkMut;
-use meridian_sql_parser::{build, fold};
-use meridian_sql_types::{SqlError, SqlState};
+use meridian_sql_types::SqlError;
 
-use super::dialect::{by_number, output_column};
-use super::join_using::{self, Merged, merges};
-use super::output_names::{beside, shown};
+use super::dialect::by_number;
+use super::join_using::{self, Merged, first_column, merges};
+use super::output_names::beside;
 use super::whole_rows::Records;
-use super::{ambiguity, merged_grouping};
+use super::{merged_grouping, sort_keys};
 
 /// Where a query stands in its statement.
 #[derive(Clone, Copy, PartialEq)]
@@ -54,12 +53,13 @@ pub(super) fn rewrite(
     let mut deferred = Deferred::new();
     let is_select = matches!(*query.body, SetExpr::Select(_));
     if !is_select || position == Position::Branch || has_merged_output(&mut query.body) {
-        sort_by_first_copy(records, query);
+        sort_keys::to_positions(records, query);
     }
     if let SetExpr::Select(select) = query.body.as_mut() {
+        sort_keys::to_expressions(records, select, query.order_by.as_mut());
         let merged = rewrite_select(records, select, position, may_rename)?;
         if let Some(merged) = &merged {
-            sort_by_merged_column(select, query.order_by.as_mut(), merged);
+            sort_keys::to_merged_columns(select, query.order_by.as_mut(), merged);
         }
         if merged.is_some() || position == Position::Branch {
             // The columns of `*` have positions now.
@@ -67,14 +67,11 @@ pub(super) fn rewrite(
         }
         if let Some(mut merged) = merged {
             let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
-            if let SetExpr::Select(select) = query.body.as_mut() {
-                merged_grouping::complete(records, select, query.order_by.as_ref(), &merged);
-            }
         }
         return ControlFlow::Continue(deferred);
     }
     let may_rename = may_rename && has_merged_output(&mut query.body);
-    let may_rename = resolve_sort_keys(records, query, may_rename)? && may_rename;
+    let may_rename = sort_keys::of_set_operation(records, query, may_rename)? && may_rename;
     let is_set_operation = matches!(*query.body, SetExpr::SetOperation { .. });
     let position = if is_set_operation || position == Position::Branch {
         Position::Branch
@@ -89,9 +86,8 @@ pub(super) fn rewrite(
                 branches.extend([(&mut **right, true), (left, may_rename)]);
             }
             SetExpr::Select(select) => {
-                if let Some(merged) = rewrite_select(records, select, position, may_rename)? {
-                    merged_grouping::complete(records, select, None, &merged);
-                }
+                sort_keys::to_expressions(records, select, None);
+                rewrite_select(records, select, position, may_rename)?;
             }
             SetExpr::Query(inner) => {
                 deferred.insert(std::ptr::from_ref::<Query>(inner).addr(), (position, may_rename));
@@ -116,8 +112,9 @@ fn rewrite_select<'r, 's>(
         select.projection = items;
     }
     if let Some(merged) = &merged {
+        merged_grouping::complete(select, merged);
         if position == Position::Outermost {
-            join_using::set_apart(select);
+            join_using::set_apart(select, merged);
         }
         if may_rename {
             join_using::rename_computed(select, merged);
@@ -134,7 +131,7 @@ fn without_repeated_names(records: &Records<'_>, select: &Select) -> Option<Vec<
     for (position, item) in items.iter_mut().enumerate() {
         let (expr, name) = match &*item {
             SelectItem::ExprWithAlias { expr, alias } => (expr, alias),
-            SelectItem::UnnamedExpr(expr) => match join_using::first_column(expr) {
+            SelectItem::UnnamedExpr(expr) => match first_column(expr) {
                 Expr::Identifier(name) => (expr, name),
                 Expr::CompoundIdentifier(path) => (expr, path.last()?),
                 _ => continue,
@@ -161,72 +158,4 @@ fn is_key(select: &Select, name: &Ident) -> bool {
     };
     matches!(&select.distinct, Some(Distinct::On(keys)) if lists(keys))
         || matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if lists(keys))
-}
-
-fn sort_keys(order_by: Option<&mut OrderBy>) -> &mut [OrderByExpr] {
-    match order_by.map(|it| &mut it.kind) {
-        Some(OrderByKind::Expressions(keys)) => keys,
-        _ => &mut [],
-    }
-}
-
-/// Replaces a sort key that names several equal output columns with the position of the first.
-fn sort_by_first_copy(records: &Records<'_>, query: &mut Query) {
-    if matches!(&*query.body, SetExpr::Select(it) if matches!(it.distinct, Some(Distinct::On(_)))) {
-        return;
-    }
-    for key in sort_keys(query.order_by.as_mut()) {
-        let Expr::Identifier(name) = &key.expr else { continue };
-        let (name, columns) = (fold(name), records.of_body(&query.body).unwrap_or_default());
-        let name = shown(&name);
-        let mut copies = (1..).zip(&columns).filter(|(_, column)| shown(&fold(column)) == name);
-        if let (Some((first, _)), Some(_)) = (copies.next(), copies.next())
-            && !ambiguity::in_body(records, &query.body, &columns).contains(name)
-        {
-            key.expr = build::number(first);
-        }
-    }
-}
-
-/// Resolves a sort key that names several output columns to the merged column of that name, as in
-/// `SELECT a.*, b.* FROM a LEFT JOIN b USING (k) ORDER BY k`.
-fn sort_by_merged_column(select: &Select, order_by: Option<&mut OrderBy>, merged: &Merged<'_, '_>) {
-    for key in sort_keys(order_by) {
-        let Expr::Identifier(name) = &key.expr else { continue };
-        let name = fold(name);
-        let outputs = select.projection.iter().filter_map(output_column);
-        if let Some(value) = merged.values.get(&name)
-            && outputs.filter(|(own, _)| *own == name).count() > 1
-        {
-            // `by_number` finds a selected column only by its plain name.
-            key.expr = join_using::first_column(value).clone();
-        }
-    }
-}
-
-/// Refuses ambiguous names in a set operation's ORDER BY. With `to_positions`, replaces the other names with
-/// positions. Returns whether all keys are positions.
-fn resolve_sort_keys(
-    records: &Records<'_>,
-    query: &mut Query,
-    to_positions: bool,
-) -> ControlFlow<SqlError, bool> {
-    let keys = sort_keys(query.order_by.as_mut());
-    if keys.is_empty() {
-        return ControlFlow::Continue(true);
-    }
-    let columns = records.of_body(&query.body).unwrap_or_default();
-    for key in keys.iter_mut() {
-        let Expr::Identifier(name) = &key.expr else { continue };
-        let name = fold(name);
-        if columns.iter().filter(|column| fold(column) == name).count() > 1 {
-            let message = format!("ORDER BY \"{name}\" is ambiguous");
-            return ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message));
-        }
-        let found = (1..).zip(&columns).find(|(_, column)| shown(&fold(column)) == name);
-        if let Some((position, _)) = found.filter(|_| to_positions) {
-            key.expr = build::number(position);
-        }
-    }
-    ControlFlow::Continue(keys.iter().all(|key| matches!(key.expr, Expr::Value(_))))
 }

@@ -277,8 +277,8 @@ impl<'s> Records<'s> {
         self.queries.get(&fold(last(name).filter(|_| name.0.len() == 1)?))
     }
 
-    pub(super) fn is_aggregate(&self, function: &ObjectName) -> bool {
-        last(function).is_some_and(|name| self.resolver.is_aggregate(&fold(name)))
+    pub(super) fn is_volatile(&self, function: &ObjectName) -> bool {
+        last(function).is_some_and(|name| self.resolver.is_volatile(&fold(name)))
     }
 
     /// The columns of the table or view with this alias. Its row type ignores the aliases of columns.
