@@ -28,6 +28,9 @@ const COMPOSITES: &str = "r IS NULL, r IS NOT NULL FROM (SELECT $any AS a, $int 
     k / 2 FROM t0 LEFT JOIN (SELECT $numeric AS k) AS n USING (k); \
     1, 2 UNION ALL SELECT * FROM (SELECT k FROM t0) AS a \
     LEFT JOIN (SELECT $numeric AS k) AS n USING (k), (SELECT $int AS k) AS o; \
+    n.* FROM t0 LEFT JOIN (SELECT 2::bigint AS k) AS n USING (k) ORDER BY k LIMIT 1; \
+    DISTINCT ON (k) k % 2 AS k FROM t0 LEFT JOIN (SELECT $bigint AS k) AS n USING (k); \
+    k % 2 AS odd, count(*) FROM t0 LEFT JOIN (SELECT $bigint AS k) AS n USING (k) GROUP BY odd; \
     k FROM t0 JOIN (SELECT $bigint AS k) AS n USING (k); k FROM (SELECT *, $int AS k FROM t0) AS s";
 
 /// Queries that count the rows for which two uses of a volatile value agree, or count the calls of a function.
