@@ -113,9 +113,9 @@ async fn region_names_are_quoted_in_sql() {
 async fn shipped_experiments_run_in_any_folder() {
     let home = tempfile::tempdir().expect("a folder");
     let list = succeeds(home.path(), &["lab", "list"]).await;
-    assert!(list.contains("causal-reverse") && list.contains("What commit wait buys"), "{list}");
+    assert!(list.contains("causal-reverse") && list.contains("by clock skew"), "{list}");
     succeeds(home.path(), &["lab", "run", "sawtooth", "--out", "out"]).await;
-    assert!(read(home.path().join("out/report.html")).contains("Time masters fail"));
+    assert!(read(home.path().join("out/report.html")).contains("a loss of time masters"));
     let (code, _, errors) = run_in(home.path(), &["lab", "run", "sawtoth"]).await;
     assert!(code == Some(1) && errors.contains("meridian lab list"), "{errors}");
 }
