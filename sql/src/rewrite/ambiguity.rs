@@ -197,7 +197,7 @@ fn flatten(from: &[TableWithJoins]) -> (Vec<&TableFactor>, Vec<&Expr>) {
         for factor in joins.iter().map(|join| &join.relation).chain([relation]) {
             match factor {
                 TableFactor::NestedJoin { table_with_joins, alias: None } => {
-                    open.push(table_with_joins)
+                    open.push(table_with_joins);
                 }
                 _ => factors.push(factor),
             }
