@@ -45,7 +45,7 @@ use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::plan;
 use crate::rewrite::dialect::rewrite_expression;
-use crate::rewrite::resolve_names;
+use crate::rewrite::{join_using, resolve_names};
 
 /// A series of integers, of one of bigints.
 fn integers(name: &str, series: Arc<dyn TableSource>) -> Result<Arc<dyn TableSource>> {
@@ -102,6 +102,23 @@ impl Scope {
         refuse_locks(&query)?;
         user_objects::resolve(self, &mut query)?;
         resolve_names(self, &mut query)?;
+        let narrow = join_using::without_widening(&query);
+        self.plan_resolved(query, parameters).or_else(|error| match (narrow, error.sqlstate) {
+            // In `SELECT a.k FROM a JOIN b USING (k) GROUP BY k`, the two are one column unless `b.k`
+            // has a wider type. PostgreSQL then refuses the query, but released programs may use it.
+            (Some(narrow), SqlState::GROUPING_ERROR | SqlState::INVALID_COLUMN_REFERENCE) => {
+                self.plan_resolved(narrow, parameters).or(Err(error))
+            }
+            _ => Err(error),
+        })
+    }
+
+    /// Plans a query whose names are resolved.
+    fn plan_resolved(
+        &self,
+        mut query: ast::Query,
+        parameters: &[Option<FieldRef>],
+    ) -> Result<LogicalPlan, SqlError> {
         let shares = materialized::mark(self, &mut query);
         let formats = (self.constants.as_ref().unwrap_or(&self.format), &self.format);
         let plan = self

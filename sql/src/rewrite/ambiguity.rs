@@ -7,15 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator, Query, Select, SetExpr, TableFactor,
-    TableWithJoins,
+    BinaryOperator, Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, Query, Select, SetExpr,
+    TableFactor, TableWithJoins,
 };
 use meridian_sql_parser::inspect::{has_subquery, visit_own_expressions};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::dialect::output_column;
-use super::merged_grouping::has_grouping_sets;
 use super::output_names::shown;
 use super::whole_rows::{Records, alias, renamed};
 use super::{aliases, join_using};
@@ -250,4 +249,10 @@ impl Equivalences {
             self.0.insert(one, other);
         }
     }
+}
+
+fn has_grouping_sets(select: &Select) -> bool {
+    let is_set =
+        |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_));
+    matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(is_set))
 }

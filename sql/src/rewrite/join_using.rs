@@ -19,10 +19,10 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
-    JoinConstraint, JoinOperator, ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins,
-    Value, VisitorMut,
+    JoinConstraint, JoinOperator, ObjectNamePart, Query, Select, SelectItem, TableFactor,
+    TableWithJoins, Value, VisitorMut,
 };
-use meridian_sql_parser::walk::{WalkMut, visit_expressions};
+use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_expressions_mut};
 use meridian_sql_parser::{build, fold, limits};
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -45,6 +45,28 @@ pub(super) fn first_column(mut expr: &Expr) -> &Expr {
         expr = left;
     }
     expr
+}
+
+/// A copy of a query in which each merged column is simply the first of its two columns, whatever
+/// the type of the second. `None` if the query has no such column.
+pub(crate) fn without_widening(query: &Query) -> Option<Query> {
+    let is_merged = |expr: &Expr| {
+        matches!(expr, Expr::BinaryOp { op: BinaryOperator::Custom(op), .. }
+            if op == EITHER_COLUMN || op == FIRST_COLUMN)
+    };
+    let find = |expr: &Expr| match is_merged(expr) {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    };
+    visit_expressions(query, find).break_value()?;
+    let mut query = query.clone();
+    let _: ControlFlow<()> = visit_expressions_mut(&mut query, |expr| {
+        if is_merged(expr) {
+            *expr = first_column(expr).clone();
+        }
+        ControlFlow::Continue(())
+    });
+    Some(query)
 }
 
 /// A selected expression without its [`NAMED`] operator.

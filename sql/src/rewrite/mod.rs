@@ -11,7 +11,6 @@ mod ambiguity;
 pub(crate) mod catalog_queries;
 pub(crate) mod dialect;
 pub(crate) mod join_using;
-pub(crate) mod merged_grouping;
 pub(crate) mod output_names;
 mod qualify;
 mod select_lists;

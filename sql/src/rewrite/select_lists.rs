@@ -16,8 +16,8 @@ use meridian_sql_types::SqlError;
 use super::dialect::by_number;
 use super::join_using::{self, Merged, first_column, merges};
 use super::output_names::beside;
+use super::sort_keys;
 use super::whole_rows::Records;
-use super::{merged_grouping, sort_keys};
 
 /// Where a query stands in its statement.
 #[derive(Clone, Copy, PartialEq)]
@@ -112,7 +112,6 @@ fn rewrite_select<'r, 's>(
         select.projection = items;
     }
     if let Some(merged) = &merged {
-        merged_grouping::complete(select, merged);
         if position == Position::Outermost {
             join_using::set_apart(select, merged);
         }

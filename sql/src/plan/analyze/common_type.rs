@@ -123,22 +123,6 @@ pub(super) fn merged(chosen: Expr, other: Expr, is_inner: bool, schema: &DFSchem
     cast::itself(operators::cast(chosen, target), target)
 }
 
-/// `source`, if its different values stay different in the type of `merged`. Otherwise `merged`.
-pub(super) fn if_determined_by(source: Expr, merged: Expr, schema: &DFSchema) -> Expr {
-    use PgType as P;
-    let type_of = |expr| known(expr, schema).map(|(own, _)| own.without_modifier());
-    match type_of(&source).zip(type_of(&merged)) {
-        Some(
-            (P::Int2 | P::Int4 | P::Int8, P::Int4 | P::Int8 | P::UnboundedNumeric)
-            | (P::Int2 | P::Int4 | P::Float4, P::Float8)
-            | (P::Int2, P::Float4)
-            | (P::Varchar(_) | P::Char(_), P::Text | P::Varchar(_))
-            | (P::Date, P::Timestamp),
-        ) => source,
-        _ => merged,
-    }
-}
-
 /// The one type of all, if they have one, but for lengths.
 fn shared_type(types: impl Iterator<Item = (PgType, DataType)>) -> Option<PgType> {
     let mut types = types.map(|(own, _)| own.without_modifier());

@@ -17,9 +17,8 @@ use meridian_sql_parser::build::TYPED;
 use meridian_sql_types::PgType;
 use meridian_sql_types::error::external;
 
-use super::common_type::{if_determined_by, merged, typed};
+use super::common_type::{merged, typed};
 use crate::rewrite::join_using::{EITHER_COLUMN, FIRST_COLUMN, NAMED};
-use crate::rewrite::merged_grouping::IF_DETERMINED_BY;
 
 #[derive(Debug)]
 struct Operators;
@@ -121,9 +120,6 @@ impl ExprPlanner for Operators {
                 op == EITHER_COLUMN,
                 schema,
             )));
-        }
-        if matches!(&expr.op, BinaryOperator::Custom(op) if op == IF_DETERMINED_BY) {
-            return Ok(PlannerResult::Planned(if_determined_by(expr.left, expr.right, schema)));
         }
         if matches!(&expr.op, BinaryOperator::Custom(op) if op == NAMED) {
             return Ok(PlannerResult::Planned(match (expr.left, expr.right) {
