@@ -8,7 +8,7 @@ use crate::ids::TabletId;
 use crate::key::KeyError;
 
 /// The version of the format on disk that this build writes and reads.
-pub const FORMAT_VERSION: u32 = 8;
+pub const FORMAT_VERSION: u32 = 9;
 
 /// The oldest format that can be opened.
 pub(crate) const OLDEST_FORMAT: u32 = 7;

@@ -60,6 +60,7 @@ mod log;
 mod migration;
 mod pages;
 mod range;
+pub mod row_value;
 mod store;
 mod writer;
 

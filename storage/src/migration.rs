@@ -16,8 +16,10 @@ use crate::pages::{HEADER, PAGE, PagedFile};
 /// Writes the replacements of a disk's files, and reports how many bytes of how many are done.
 type Step = fn(&dyn Disk, &mut dyn FnMut(u64, u64)) -> Result<(), StorageError>;
 
-/// The steps from [`OLDEST_FORMAT`] on, in order.
-const STEPS: [Step; (FORMAT_VERSION - OLDEST_FORMAT) as usize] = [add_page_checksums];
+/// The steps from [`OLDEST_FORMAT`] on, in order. `None` converts nothing: format 9 only adds a kind of
+/// log entry, which older versions cannot read.
+const STEPS: [Option<Step>; (FORMAT_VERSION - OLDEST_FORMAT) as usize] =
+    [Some(add_page_checksums), None];
 
 /// How many bytes are copied at a time.
 const CHUNK: usize = 1 << 20;
@@ -59,7 +61,12 @@ pub(crate) fn migrate(
     }
     for (from, step) in (OLDEST_FORMAT..).zip(STEPS).filter(|(from, _)| *from >= version) {
         let mut report = |done, total| progress(MigrationProgress { from, done, total });
-        format.replace_files(from + 1, State::Replacing, || step(disk, &mut report))?;
+        match step {
+            Some(step) => {
+                format.replace_files(from + 1, State::Replacing, || step(disk, &mut report))?;
+            }
+            None => format.write(from + 1, State::Complete)?,
+        }
     }
     Ok(true)
 }

@@ -43,14 +43,14 @@ fn a_folder_of_another_version_is_refused_and_left_alone() {
         disk.crash(0);
         let present = format!("storage {FORMAT_VERSION} ");
         disk.damage("format", |bytes| {
-            let text = String::from_utf8_lossy(bytes).replace(&present, "storage 9 ");
+            let text = String::from_utf8_lossy(bytes).replace(&present, "storage 6 ");
             *bytes = text.into_bytes();
         });
         let error = open_on(&env, &disk).expect_err("another version");
-        assert!(matches!(&error, StorageError::OtherFormat { found, .. } if found == "9"));
-        assert!(error.to_string().contains("format 9") && error.hint().is_some(), "{error}");
+        assert!(matches!(&error, StorageError::OtherFormat { found, .. } if found == "6"));
+        assert!(error.to_string().contains("format 6") && error.hint().is_some(), "{error}");
         disk.damage("format", |bytes| {
-            let text = String::from_utf8_lossy(bytes).replace("storage 9 ", &present);
+            let text = String::from_utf8_lossy(bytes).replace("storage 6 ", &present);
             *bytes = text.into_bytes();
         });
         assert_used(&open_on(&env, &disk).expect("untouched"));

@@ -10,8 +10,8 @@ use datafusion::arrow::array::{
     StringArray,
 };
 use meridian_storage::KeyValue;
+use meridian_storage::row_value::{Stored, Writer};
 
-use super::value::{Stored, Writer};
 use crate::error::SqlError;
 use crate::numeric::unconstrained;
 use crate::pg_type::PgType;

@@ -15,12 +15,13 @@ use datafusion::arrow::array::{
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::datatypes::{Field, SchemaRef};
 use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
+use meridian_storage::row_value::{Reader, Stored};
 use meridian_storage::{KeyReader, KeyValue};
 
 use super::RowCodec;
 use super::column::{LENGTH, interval_from_bytes};
 use super::key::{KeyStep, corrupted, loses, steps};
-use super::value::{Reader, Stored, malformed};
+use super::malformed;
 use crate::error::SqlError;
 use crate::numeric::unconstrained;
 use crate::pg_type::PgType;
@@ -116,10 +117,10 @@ impl RowDecoder {
 
     fn read_value(&mut self, value: &[u8]) -> Result<(), SqlError> {
         let mut reader = Reader::new(value)?;
-        let mut stored = reader.next()?;
+        let mut stored = reader.column()?;
         for (id, slot) in &self.value {
             while stored.is_some_and(|(found, _)| found < *id) {
-                stored = reader.next()?;
+                stored = reader.column()?;
             }
             let builder = &mut self.builders[*slot];
             let held = self.held[*slot].take();
@@ -206,16 +207,16 @@ impl Lists {
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
         let mut reader = Reader::new(bytes)?;
-        let Some((LENGTH, Stored::Int(length))) = reader.next()? else { return Err(malformed()) };
+        let Some((LENGTH, Stored::Int(length))) = reader.column()? else { return Err(malformed()) };
         let length = i32::try_from(length).ok().filter(|length| *length >= 0);
         let before = self.ends.last().copied().unwrap_or_default();
         let end = length.and_then(|length| before.checked_add(length)).ok_or_else(malformed)?;
-        let mut stored = reader.next()?;
+        let mut stored = reader.column()?;
         for (id, _) in (LENGTH + 1..).zip(before..end) {
             match stored {
                 Some((found, element)) if found == id => {
                     self.elements.append_stored(element)?;
-                    stored = reader.next()?;
+                    stored = reader.column()?;
                 }
                 _ => self.elements.append_null(),
             }

@@ -50,7 +50,6 @@ mod owned;
 mod scalars;
 #[cfg(test)]
 mod tests;
-mod value;
 
 pub use decode::RowDecoder;
 pub use key::key_type;
@@ -60,6 +59,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::{Fields, Schema, SchemaRef};
+use meridian_storage::row_value::{ValueError, Writer};
 use meridian_storage::{KeyType, Order};
 
 use self::column::Column;
@@ -221,7 +221,7 @@ impl RowEncoder<'_> {
     #[must_use]
     pub fn value(&self, row: usize) -> Vec<u8> {
         let schema = &self.codec.schema;
-        let mut writer = value::Writer::with_capacity(16 + self.codec.stored.len() * 8);
+        let mut writer = Writer::with_capacity(16 + self.codec.stored.len() * 8);
         for position in self.codec.stored.iter() {
             let in_key = schema.key.iter().any(|key| key.position == *position);
             let column = &self.columns[*position];
@@ -231,4 +231,15 @@ impl RowEncoder<'_> {
         }
         writer.finish()
     }
+}
+
+impl From<ValueError> for SqlError {
+    #[cold]
+    fn from(error: ValueError) -> Self {
+        Self::corrupted(error.to_string())
+    }
+}
+
+fn malformed() -> SqlError {
+    ValueError::Malformed.into()
 }

@@ -5,10 +5,11 @@ use datafusion::arrow::array::new_null_array;
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::{DataFusionError, ScalarValue};
 use meridian_storage::KeyValue;
+use meridian_storage::row_value::{Reader, Stored, Writer};
 
 use super::column::Column;
 use super::decode::{Builder, filled};
-use super::value::{Reader, Stored, Writer, malformed};
+use super::malformed;
 use super::{RowCodec, key};
 use crate::{PgType, SqlError};
 
@@ -68,11 +69,11 @@ impl RowCodec {
             row[column.position] = value;
         }
         let mut reader = Reader::new(value)?;
-        let mut next = reader.next()?;
+        let mut next = reader.column()?;
         for &position in self.stored.iter() {
             let column = &self.schema.columns[position];
             while next.is_some_and(|(id, _)| id < column.id) {
-                next = reader.next()?;
+                next = reader.column()?;
             }
             if let Some((_, stored)) = next.filter(|(id, _)| *id == column.id) {
                 row[position] = from_stored(stored, column.pg_type)?;

@@ -1,6 +1,8 @@
 //! The encoding of a row's value: tagged columns.
+//!
+//! SQL maps its types to [`Stored`] values. Transactions compare two versions of a row by column.
 
-use crate::error::SqlError;
+use self::ValueError::Malformed;
 
 /// The version of the format, the first byte.
 const VERSION: u8 = 1;
@@ -18,32 +20,47 @@ const KIND_MASK: u8 = (1 << KIND_BITS) - 1;
 
 /// A column as it is stored.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Stored<'a> {
+#[non_exhaustive]
+pub enum Stored<'a> {
+    /// A zigzag varint.
     Int(i64),
+    /// Four bytes.
     Fixed4([u8; 4]),
+    /// Eight bytes.
     Fixed8([u8; 8]),
+    /// Sixteen bytes.
     Fixed16([u8; 16]),
+    /// Bytes that follow their length.
     Bytes(&'a [u8]),
+    /// Part of the tag.
     Bool(bool),
 }
 
 /// Writes columns in the order of their ids.
-pub(super) struct Writer {
+#[derive(Debug)]
+pub struct Writer {
     out: Vec<u8>,
     last: u32,
 }
 
 impl Writer {
+    /// A value without columns.
+    #[must_use]
+    #[inline]
     pub fn with_capacity(capacity: usize) -> Self {
         let mut out = Vec::with_capacity(capacity);
         out.push(VERSION);
         Self { out, last: 0 }
     }
 
+    /// The encoded value.
+    #[must_use]
     pub fn finish(self) -> Vec<u8> {
         self.out
     }
 
+    /// Appends a column that is not NULL.
+    #[inline]
     pub fn put(&mut self, id: u32, value: Stored<'_>) {
         debug_assert!(id > self.last, "columns are written in the order of their ids");
         let kind = match value {
@@ -92,35 +109,50 @@ const fn unzigzag(value: u64) -> i64 {
 }
 
 /// Reads columns in the order of their ids.
-pub(super) struct Reader<'a> {
+#[derive(Debug)]
+pub struct Reader<'a> {
     bytes: &'a [u8],
     id: u32,
 }
 
-pub(super) fn malformed() -> SqlError {
-    SqlError::corrupted("a stored row's value is malformed")
+/// Why bytes are not a row's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ValueError {
+    /// A column is cut off or invalid.
+    #[error("a stored row's value is malformed")]
+    Malformed,
+    /// The first byte is not a known version.
+    #[error("a stored row has the unknown version {0}")]
+    Version(u8),
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Result<Self, SqlError> {
+    /// Starts before the first column.
+    ///
+    /// # Errors
+    /// If the version is missing or unknown.
+    #[inline]
+    pub fn new(bytes: &'a [u8]) -> Result<Self, ValueError> {
         match bytes.split_first() {
             Some((&VERSION, bytes)) => Ok(Self { bytes, id: 0 }),
-            Some((version, _)) => {
-                Err(SqlError::corrupted(format!("a stored row has the unknown version {version}")))
-            }
-            None => Err(malformed()),
+            Some((version, _)) => Err(ValueError::Version(*version)),
+            None => Err(Malformed),
         }
     }
 
     /// The next column's id and value.
+    ///
+    /// # Errors
+    /// If the column is malformed.
     #[inline]
-    pub fn next(&mut self) -> Result<Option<(u32, Stored<'a>)>, SqlError> {
+    pub fn column(&mut self) -> Result<Option<(u32, Stored<'a>)>, ValueError> {
         if self.bytes.is_empty() {
             return Ok(None);
         }
         let tag = self.varint()?;
         let delta = u32::try_from(tag >> KIND_BITS).ok().filter(|delta| *delta > 0);
-        self.id = delta.and_then(|delta| self.id.checked_add(delta)).ok_or_else(malformed)?;
+        self.id = delta.and_then(|delta| self.id.checked_add(delta)).ok_or(Malformed)?;
         let [low, ..] = tag.to_le_bytes();
         let value = match low & KIND_MASK {
             VARINT => Stored::Int(unzigzag(self.varint()?)),
@@ -128,35 +160,35 @@ impl<'a> Reader<'a> {
             FIXED8 => Stored::Fixed8(self.array()?),
             FIXED16 => Stored::Fixed16(self.array()?),
             BYTES => {
-                let length = usize::try_from(self.varint()?).map_err(|_| malformed())?;
-                let (taken, rest) = self.bytes.split_at_checked(length).ok_or_else(malformed)?;
+                let length = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
+                let (taken, rest) = self.bytes.split_at_checked(length).ok_or(Malformed)?;
                 self.bytes = rest;
                 Stored::Bytes(taken)
             }
             FALSE => Stored::Bool(false),
             TRUE => Stored::Bool(true),
-            _ => return Err(malformed()),
+            _ => return Err(Malformed),
         };
         Ok(Some((self.id, value)))
     }
 
     #[inline]
-    fn varint(&mut self) -> Result<u64, SqlError> {
+    fn varint(&mut self) -> Result<u64, ValueError> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.bytes.split_first().ok_or_else(malformed)?;
+            let (byte, rest) = self.bytes.split_first().ok_or(Malformed)?;
             self.bytes = rest;
             value |= u64::from(byte & 0x7f) << shift;
             if *byte < 0x80 {
                 return Ok(value);
             }
         }
-        Err(malformed())
+        Err(Malformed)
     }
 
     #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], SqlError> {
-        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(malformed)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ValueError> {
+        let (taken, rest) = self.bytes.split_first_chunk().ok_or(Malformed)?;
         self.bytes = rest;
         Ok(*taken)
     }
@@ -186,15 +218,15 @@ mod tests {
             writer.put(id, Stored::Int(value));
             let bytes = writer.finish();
             let mut reader = Reader::new(&bytes).expect("a version");
-            prop_assert_eq!(reader.next(), Ok(Some((id, Stored::Int(value)))));
-            prop_assert_eq!(reader.next(), Ok(None));
+            prop_assert_eq!(reader.column(), Ok(Some((id, Stored::Int(value)))));
+            prop_assert_eq!(reader.column(), Ok(None));
         }
 
         #[test]
         fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
             let bytes = [&[VERSION], bytes.as_slice()].concat();
             let mut reader = Reader::new(&bytes).expect("a version");
-            while let Ok(Some(_)) = reader.next() {}
+            while let Ok(Some(_)) = reader.column() {}
         }
     }
 }
