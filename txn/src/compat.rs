@@ -1,7 +1,9 @@
 //! Aliases for public items that have moved or were renamed, so that code written for earlier
-//! releases still compiles.
+//! releases still compiles, and conversions between released types and their successors.
 
 use meridian_truetime::Timestamp;
+
+use crate::api::{Columns, ConflictCause, LockMode, Mode, RowLock, TxnError};
 
 #[doc(hidden)]
 pub use crate::failpoints as points;
@@ -62,4 +64,46 @@ pub(crate) mod failpoint_names {
         REEXECUTES as REPEATS, RESTORED as COPIED, STAGES_CHUNK as KEEPS,
         STATUS_REQUESTED as INQUIRED, WOUND_REQUESTED as PRESSED,
     };
+}
+
+impl From<Mode> for LockMode {
+    fn from(mode: Mode) -> Self {
+        match mode {
+            Mode::Shared => Self::new(None, Columns::ALL),
+            Mode::Update => RowLock::NoKeyUpdate.into(),
+            Mode::Exclusive => Self::EXCLUSIVE,
+        }
+    }
+}
+
+/// The mode that protects at least the same data. Logs and `meridian.locks` have only these.
+impl From<LockMode> for Mode {
+    fn from(mode: LockMode) -> Self {
+        match mode.row {
+            _ if mode.writes != Columns::NONE => Self::Exclusive,
+            Some(RowLock::NoKeyUpdate | RowLock::Update) => Self::Update,
+            Some(RowLock::KeyShare | RowLock::Share) | None => Self::Shared,
+        }
+    }
+}
+
+/// `TxnError::Conflict` cannot gain a field, so a leader sends a cause as a refusal with this prefix.
+/// The transaction's gateway records the cause, and returns `Conflict`.
+const CONFLICT: &str = "conflict: ";
+
+impl ConflictCause {
+    pub(crate) fn into_error(self) -> TxnError {
+        let message = format!("{CONFLICT}{}", self.name());
+        let hint = if let Self::Deadlock(cycle) = self { Some(cycle) } else { None };
+        TxnError::Refused { message, hint }
+    }
+
+    pub(crate) fn of(error: &TxnError) -> Option<Self> {
+        let TxnError::Refused { message, hint } = error else { return None };
+        let name = message.strip_prefix(CONFLICT)?;
+        let deadlock = Self::Deadlock(hint.clone().unwrap_or_default());
+        let all =
+            [Self::Wound, deadlock, Self::WriteConflict, Self::ReadValidation, Self::LostLocks];
+        all.into_iter().find(|cause| cause.name() == name)
+    }
 }

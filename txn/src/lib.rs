@@ -10,7 +10,7 @@
 //! | [`waits`] | measures what a statement waits for |
 //! | `api` | requests, results and errors |
 //! | `tablets` | the membership, the tablet map, placement, balancing, split and merge policy, protected timestamps |
-//! | `gateway` | [`Node`], [`Transaction`], routing, and the interfaces of an engine |
+//! | `gateway` | [`Node`], [`Transaction`], routing, deadlock detection, and the interfaces of an engine |
 //! | `spanner` | locks, two-phase commit, commit wait, safe time and follower reads |
 //! | `calvin` | sequencers, deterministic scheduling and execution; does not use `spanner` |
 //! | `operation` | joining, decommissioning, replacing lost nodes, balancing, handover |
@@ -64,19 +64,22 @@ mod tablets;
 pub mod waits;
 
 pub use api::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
-    CommitReport, Computed, LeasedRead, Lock, LockEpoch, Member, Mode, Mutation, OnePhaseTxn,
-    OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint, ScanRequest, ScanResult,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, Columns, CommitPath, CommitProtocol,
+    CommitReport, Computed, ConcurrencyOptions, ConflictCause, Isolation, LeasedRead, Lock,
+    LockEpoch, LockMode, LockPolicy, LockSavepoint, Member, Mode, Mutation, OnePhaseTxn, OwnWrites,
+    Phases, Procedures, ReadAt, ReadSet, Row, RowLock, SOON, Savepoint, ScanRequest, ScanResult,
     TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer,
     WriteRequest, changes_within, row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;
 pub use gateway::Node;
+pub use gateway::client_session::{AdvisoryLock, Busy, ClientSession};
 pub use gateway::comparison::{ReplicaCheck, Verdict};
 pub use gateway::roster::Policy;
 pub use gateway::transaction::Transaction;
 pub use gateway::transaction::locking::Locking;
+pub use gateway::transaction::row_locks::{LockedRow, RowLockRequest};
 pub use gateway::transaction::state::{ReadRanges, Visits, Wait};
 pub use meridian_replication::admission::Safeguards;
 pub use meridian_replication::{Generation, Placement, PlacementChange, TabletDescriptor};

@@ -11,7 +11,7 @@ use meridian_replication::{Host, PlacementChange, Timing, clock_monitor};
 use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
-use crate::api::{Member, Result, TxnError};
+use crate::api::{ConcurrencyOptions, Member, Result, TxnError};
 use crate::calvin::{self, CalvinOptions};
 use crate::gateway::Node;
 use crate::gateway::roster::{Policy, Roster};
@@ -83,6 +83,8 @@ pub struct MembershipOptions {
     /// The checks that nodes apply before they accept a peer. They must be enabled on all nodes or
     /// on none.
     pub safeguards: Safeguards,
+    /// The isolation levels and the lock policy.
+    pub concurrency: ConcurrencyOptions,
 }
 
 impl Node {
@@ -136,6 +138,7 @@ impl Node {
         }
         let (policy, safeguards, sequencers) =
             (cluster.policy, cluster.safeguards, cluster.sequencers.take());
+        let concurrency = cluster.concurrency;
         let partitions = sequenced.map_or(1, |options| options.partitions);
         let roster = roster(id, members, partitions, &storage, cluster)?;
         let known = roster.membership();
@@ -173,6 +176,7 @@ impl Node {
             id,
             roster,
             policy,
+            concurrency,
             env,
             clock,
             storage,

@@ -8,7 +8,8 @@ use meridian_truetime::{Timestamp, TtInterval};
 use serde::{Deserialize, Serialize};
 
 use super::commit::CommitProtocol;
-use super::locks::{LockEpoch, Mode, TxnMeta};
+use super::lock_mode::{LockMode, LockSavepoint};
+use super::locks::{LockEpoch, TxnMeta};
 
 /// A change of one row or index entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,14 +197,17 @@ pub struct ScanResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnLock {
     pub(crate) meta: TxnMeta,
-    pub(crate) mode: Mode,
+    pub(crate) mode: LockMode,
+    pub(crate) savepoint: LockSavepoint,
+    /// Whether the transaction restores lost locks. It then relies on the read's timestamp, so the
+    /// leader lease must cover that.
+    pub(crate) is_restorable: bool,
     /// The lock epoch (fencing token) of the transaction's existing locks in the tablet. The read
     /// fails if those locks were lost.
     pub(crate) held: Option<LockEpoch>,
     /// How long the read may wait for locks.
     pub(crate) wait: Duration,
-    /// Calvin only: the timestamp at which the transaction reads. Such a read takes no locks, and
-    /// is validated at commit instead.
+    /// If set, the transaction reads at this timestamp, and takes no locks.
     pub snapshot: Option<Timestamp>,
 }
 
@@ -281,4 +285,11 @@ pub fn changes_within<'c>(
     range: &'c KeyRange,
 ) -> impl Iterator<Item = (&'c Vec<u8>, &'c Mutation)> {
     changes.range(range.start.clone()..).take_while(|(key, _)| range.contains(key))
+}
+
+/// The smallest range that contains all these ranges.
+pub(crate) fn hull(ranges: &[KeyRange]) -> KeyRange {
+    let start = ranges.iter().map(|it| &it.start).min().cloned().unwrap_or_default();
+    let end = ranges.iter().try_fold(&start, |end, it| Some(end.max(it.end.as_ref()?))).cloned();
+    KeyRange { start, end }
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 /// will.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TxnError {
-    /// A concurrent transaction changed the data that was read, or an older transaction needed the
-    /// locks. Retry the transaction.
+    /// A concurrent transaction changed the data that was read, or this one lost its locks or
+    /// was deadlocked. Retry the transaction.
     #[error("conflict with a concurrent transaction")]
     Conflict,
     /// The request timed out while it waited for another transaction's locks.

@@ -5,9 +5,12 @@
 mod buffer;
 mod catalog;
 mod codec;
+mod columns;
 mod commit;
+mod concurrency;
 mod data;
 mod error;
+mod lock_mode;
 mod locks;
 mod procedures;
 mod spill;
@@ -17,15 +20,18 @@ pub use buffer::{Savepoint, WriteBuffer};
 pub(crate) use catalog::{CATALOG_VERSION, CatalogDependency};
 pub use catalog::{CatalogAccess, CatalogCheck, CatalogVersion};
 pub(crate) use codec::{decode, encode};
+pub use columns::Columns;
 pub(crate) use commit::Committed;
 pub use commit::{CommitPath, CommitProtocol, CommitReport, Phases};
+pub use concurrency::{ConcurrencyOptions, ConflictCause, Isolation, LockPolicy};
 pub use data::{
     Changes, LeasedRead, Mutation, OnePhaseTxn, ReadAt, ReadSet, Row, SOON, ScanRequest,
     ScanResult, TabletRead, TxnLock, WriteRequest, changes_within, row_of,
 };
-pub(crate) use data::{Grant, Leased, READ_LEASE};
+pub(crate) use data::{Grant, Leased, READ_LEASE, hull};
 pub use error::TxnError;
 pub(crate) use error::{Result, not_executed};
+pub use lock_mode::{LockMode, LockSavepoint, RowLock};
 pub use locks::{Age, Lock, LockEpoch, Mode, TxnId, TxnMeta};
 pub use procedures::{Computed, Procedures};
 pub use spill::OwnWrites;

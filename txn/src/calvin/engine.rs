@@ -12,10 +12,10 @@ use meridian_truetime_macros::async_impl;
 use super::input::Change;
 use super::large::sequence_change;
 use super::node::Calvin;
-use super::{partitions, reexecution, reservations, snapshots, transaction};
+use super::{partitions, reexecution, reservations, snapshots, transaction, turns};
 use crate::api::{
     Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, Result, TabletLock,
-    TabletRead, TabletStatus, TxnLock, WriteRequest,
+    TabletRead, TabletStatus, TxnLock, WriteRequest, hull,
 };
 use crate::gateway::Node;
 use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
@@ -57,8 +57,9 @@ impl Reads for SnapshotReads {
         node: &Node,
         tablet: TabletId,
         at: ReadAt,
-        range: &KeyRange,
+        ranges: &[KeyRange],
     ) -> Result<TabletRead> {
+        let range = &hull(ranges);
         let at = match at {
             ReadAt::Exact(at) => return snapshots::read(node, tablet, at, &[range], None).await,
             ReadAt::Strong { min, .. } => snapshots::present(node).await?.max(min),
@@ -129,7 +130,12 @@ impl ConcurrencyControl for Validation {
     }
 
     fn release(&self, txn: &Transaction) {
-        txn.state().read.reserved = None;
+        let read = &mut txn.state().read;
+        (read.reserved, read.turn) = (None, None);
+    }
+
+    async fn await_turn(&self, txn: &Transaction) {
+        turns::await_turn(txn).await;
     }
 }
 
@@ -139,7 +145,7 @@ pub(super) struct SequencedCommit(pub(super) Arc<Calvin>);
 impl AtomicCommit for SequencedCommit {
     async fn write(&self, node: &Node, request: WriteRequest, _: Option<Age>) -> Result<Timestamp> {
         let WriteRequest { schema, reads, mutations, .. } = request;
-        let change = Change { reads, schema, fences: Vec::new(), mutations, call: None };
+        let change = Change { reads, schema, mutations, ..Change::default() };
         Ok(sequence_change(node, &change).await?.at)
     }
 

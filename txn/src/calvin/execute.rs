@@ -58,7 +58,7 @@ pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<
     let moves_tablets = !calvin.partitions.is_unpartitioned() && input.task.changes_tablets();
     let mut tablets = calvin.tablets();
     let mut share = Participants { here: true, ..Participants::default() };
-    if let Task::Change(change) = &input.task {
+    if let Task::Change(change) | Task::ChangeByColumn(change) = &input.task {
         if moves_tablets {
             tablets = Arc::new(tablets.with(change)?);
         }
@@ -132,7 +132,9 @@ async fn run_task(
         // The input was sequenced after its deadline, the epoch `expires`. Refuse it, because the
         // gateway may have taken it for lost and submitted the same task again.
         _ if has_expired(calvin, &job.input, at) => Err(TxnError::Conflict),
-        Task::Change(change) => run_transaction(calvin, at, change, job, effects).await?,
+        Task::Change(change) | Task::ChangeByColumn(change) => {
+            run_transaction(calvin, at, change, job, effects).await?
+        }
         Task::Remove(descriptor) => remove_tablet(calvin, at, descriptor, &mut effects.batch),
         Task::Collect(horizon) => {
             let mut progress = calvin.progress();

@@ -35,7 +35,9 @@ use crate::sync::lock;
 
 /// The locks that an input needs in this partition.
 fn locks(job: &Job) -> Vec<Lock> {
-    let Task::Change(change) = &job.input.task else { return Vec::new() };
+    let (Task::Change(change) | Task::ChangeByColumn(change)) = &job.input.task else {
+        return Vec::new();
+    };
     let Change { reads, mutations, .. } = job.share.part.as_ref().unwrap_or(change);
     let read = reads.keys.iter().map(|(key, _)| (KeyRange::point(key.clone()), false));
     let read = read.chain(reads.ranges.iter().map(|range| (range.clone(), false)));

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_replication::TabletDescriptor;
+use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Mutation, ReadSet, TxnId};
+use crate::api::{Columns, Mutation, ReadSet, TxnId};
 use crate::tablets::map::directory_range;
 
 /// A transaction's read set and writes, as its gateway computed them.
@@ -26,9 +27,34 @@ pub(crate) struct Change {
     /// If the transaction is a single stored procedure call: the encoded call. If `reads` have
     /// changed, nodes [re-execute](super::reexecution) the call instead of aborting it.
     pub(crate) call: Option<Vec<u8>>,
+    /// The columns that were read in each of `reads.ranges`. Only [`Task::ChangeByColumn`] stores
+    /// them. Without them, whole rows are validated.
+    #[serde(skip)]
+    pub(crate) columns: Vec<Columns>,
+}
+
+/// The encoding of a [`Change`] with its columns.
+mod with_columns {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Change;
+
+    pub(super) fn serialize<S: Serializer>(change: &Change, to: S) -> Result<S::Ok, S::Error> {
+        (change, &change.columns).serialize(to)
+    }
+
+    pub(super) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<Change, D::Error> {
+        <(Change, _)>::deserialize(from).map(|(change, columns)| Change { columns, ..change })
+    }
 }
 
 impl Change {
+    /// The ranges that were read, each with its columns.
+    pub(super) fn read_ranges(&self) -> impl Iterator<Item = (&KeyRange, Columns)> {
+        let columns = self.columns.iter().copied().chain(std::iter::repeat(Columns::ALL));
+        self.reads.ranges.iter().zip(columns)
+    }
+
     pub(crate) fn size(&self) -> usize {
         let ranges = self.reads.ranges.iter();
         let ranges = ranges.map(|r| r.start.len() + r.end.as_ref().map_or(0, Vec::len) + 8);
@@ -58,13 +84,15 @@ pub(crate) enum Task {
     Chunk(Bytes),
     /// Execute the large transaction whose chunks were sequenced at these timestamps.
     Large(Vec<Timestamp>),
+    /// As `Change`, but validate only the columns that were read. Since storage format 9.
+    ChangeByColumn(#[serde(with = "with_columns")] Change),
 }
 
 impl Task {
     /// Whether the task writes to the tablet map.
     pub(super) fn changes_tablets(&self) -> bool {
         match self {
-            Self::Change(change) => change.changes_tablets(),
+            Self::Change(change) | Self::ChangeByColumn(change) => change.changes_tablets(),
             Self::Remove(_) => true,
             Self::Collect(_) | Self::Chunk(_) | Self::Large(_) => false,
         }
@@ -75,7 +103,9 @@ impl Task {
     /// large transaction, whose keys are not known until its chunks are reassembled.
     pub(super) fn is_exclusive(&self) -> bool {
         match self {
-            Self::Change(change) => !change.fences.is_empty() || self.changes_tablets(),
+            Self::Change(change) | Self::ChangeByColumn(change) => {
+                !change.fences.is_empty() || self.changes_tablets()
+            }
             Self::Collect(_) | Self::Remove(_) | Self::Large(_) => true,
             Self::Chunk(_) => false,
         }
@@ -98,7 +128,7 @@ impl Input {
     /// The approximate encoded size in bytes.
     pub(super) fn size(&self) -> usize {
         match &self.task {
-            Task::Change(change) => change.size() + 64,
+            Task::Change(change) | Task::ChangeByColumn(change) => change.size() + 64,
             Task::Chunk(chunk) => chunk.len() + 64,
             Task::Large(chunks) => chunks.len() * 9 + 64,
             Task::Collect(_) | Task::Remove(_) => 64,

@@ -53,7 +53,7 @@ pub(super) fn assemble(view: &DataSnapshot, chunks: &[Timestamp]) -> Result<Opti
 /// Sequences a transaction, in chunks if it is large, and waits until it is executed.
 pub(super) async fn sequence_change(node: &Node, change: &Change) -> Result<Sequenced> {
     if change.size() <= node.chunk_bytes * MAX_IN_FLIGHT {
-        return sequence(node, Task::Change(change.clone())).await;
+        return sequence(node, Task::ChangeByColumn(change.clone())).await;
     }
     let whole = Bytes::from(encode(change)?);
     let chunks: Vec<Bytes> = whole.chunks(node.chunk_bytes).map(|it| whole.slice_ref(it)).collect();

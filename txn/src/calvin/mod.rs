@@ -89,6 +89,7 @@ mod service;
 mod snapshots;
 mod startup;
 mod transaction;
+mod turns;
 mod validate;
 mod vote_cache;
 mod votes;

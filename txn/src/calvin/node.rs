@@ -21,6 +21,7 @@ use super::partitions::{Boundaries, BoundaryHistory, Partitions};
 use super::progress::{Confirmations, Progress, is_complete};
 use super::reservation_table::ReservationTable;
 use super::sequencer::Sequencer;
+use super::turns::Failures;
 use super::vote_cache::VoteCache;
 use crate::api::{CATALOG_VERSION, CatalogVersion, Procedures, Result, TxnError};
 use crate::gateway::Node;
@@ -41,6 +42,7 @@ pub(crate) struct Calvin {
     pub(super) votes: VoteCache,
     pub(super) confirmations: Confirmations,
     pub(super) reservations: ReservationTable,
+    pub(super) failures: Failures,
     pub(super) calendar: Calendar,
     pub(super) sequencers: Vec<Arc<Sequencer>>,
     /// The index of the sequencer to which this node sends its input.

@@ -164,11 +164,15 @@ impl Partitions {
     /// The reads and writes of a transaction that fall into this node's partition.
     pub(super) fn part(&self, change: &Change, tablets: &Boundaries) -> Change {
         let is_here = |key: &[u8]| tablets.at(key).is_some_and(|tablet| self.has(tablet));
-        let Change { reads, schema, fences, mutations, call: _ } = change;
+        let Change { reads, schema, fences, mutations, .. } = change;
         let keys = reads.keys.iter().filter(|(key, _)| is_here(key)).cloned().collect();
-        let parts = reads.ranges.iter().flat_map(|range| tablets.parts(range));
-        let ranges = parts.filter(|(tablet, _)| self.has(*tablet)).map(|(_, part)| part).collect();
+        let parts = change.read_ranges().flat_map(|(range, columns)| {
+            let own = tablets.parts(range).into_iter().filter(|(tablet, _)| self.has(*tablet));
+            own.map(move |(_, part)| (part, columns))
+        });
+        let (ranges, columns) = parts.unzip();
         Change {
+            columns,
             reads: ReadSet { at: reads.at, keys, ranges },
             schema: schema.clone(),
             fences: fences.clone(),

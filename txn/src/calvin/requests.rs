@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::groups::group_id;
 use super::input::Input;
 use super::vote_cache::Round;
-use crate::api::{Result, TxnId};
+use crate::api::{Age, Columns, Result, TxnId};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, ask};
@@ -39,6 +39,10 @@ pub(super) enum Request {
     /// Reserve these ranges for `txn`: the receiving gateway delays other transactions' commits
     /// that write to them. An empty list ends the reservation.
     Reserve { txn: TxnId, ranges: Vec<KeyRange> },
+    /// Delay the commits of younger transactions that write to these ranges, for at most this long.
+    /// An empty list ends the [turn](super::turns). First execute all inputs up to `after`, so that
+    /// the next transaction sees the writes of a turn that ends.
+    Turn { of: (Age, TxnId), ranges: Vec<KeyRange>, lasts: Duration, after: Timestamp },
 }
 
 /// A request to a sequencer.
@@ -57,8 +61,8 @@ pub(crate) enum SequencerRequest {
 pub(super) enum PartitionRequest {
     /// Return the partition's vote (its validation result) on the input with this timestamp.
     Vote(Timestamp, Round),
-    /// Return whether these ranges have no writes with a timestamp in `(since, until]`.
-    Unchanged { ranges: Vec<KeyRange>, since: Timestamp, until: Timestamp },
+    /// Return whether these columns of ranges have not changed in `(since, until]`.
+    Unchanged { ranges: Vec<(KeyRange, Columns)>, since: Timestamp, until: Timestamp },
 }
 
 pub(crate) const SERVICE: ServiceName = "calvin";

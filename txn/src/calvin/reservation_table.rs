@@ -10,7 +10,7 @@ use meridian_truetime::{Env, EnvironmentExt, Moment};
 use tokio::sync::watch;
 
 use super::requests::BROADCAST_TIMEOUT;
-use crate::api::{Changes, Result, TxnError, TxnId, changes_within};
+use crate::api::{Age, Changes, Result, TxnError, TxnId, TxnMeta, changes_within};
 use crate::gateway::transaction::Transaction;
 use crate::waits::{Cause, Span};
 
@@ -21,18 +21,40 @@ const LIFETIME: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 struct Reservations {
     reserved: BTreeMap<TxnId, (Vec<KeyRange>, Moment)>,
+    /// The [turns](super::turns) of starving transactions, the oldest first.
+    turns: BTreeMap<(Age, TxnId), (Vec<KeyRange>, Moment)>,
     /// This gateway's unfinished commits that have passed the reservation check in `admit`. They
     /// may already be in a sequencer's log, where a new reservation cannot delay them.
     in_flight: BTreeSet<TxnId>,
 }
 
 impl Reservations {
-    /// Records a commit as in flight, or returns the expiry of the reservation that blocks it. A
-    /// transaction with a reservation of its own never waits, so there are no deadlocks.
-    fn admit(&mut self, txn: TxnId, writes: &Changes, now: Moment) -> Result<(), Moment> {
+    fn turns_before(
+        &self,
+        age: Age,
+        now: Moment,
+    ) -> impl Iterator<Item = &(Vec<KeyRange>, Moment)> {
+        let older = self.turns.iter().take_while(move |((other, _), _)| *other < age);
+        older.map(|(_, turn)| turn).filter(move |(_, until)| *until > now)
+    }
+
+    /// Records a commit as in flight, or returns the expiry of the reservation or turn that blocks
+    /// it. A transaction with a reservation of its own never waits, and only an older transaction's
+    /// turn blocks, so there are no deadlocks.
+    fn admit(
+        &mut self,
+        TxnMeta { id: txn, age }: TxnMeta,
+        writes: &Changes,
+        now: Moment,
+    ) -> Result<(), Moment> {
         self.reserved.retain(|_, (_, until)| *until > now);
         let is_written = |range| changes_within(writes, range).next().is_some();
-        match self.reserved.values().find(|(ranges, _)| ranges.iter().any(is_written)) {
+        let blocker = self
+            .reserved
+            .values()
+            .chain(self.turns_before(age, now))
+            .find(|(ranges, _)| ranges.iter().any(is_written));
+        match blocker {
             Some((_, until)) if !self.reserved.contains_key(&txn) => Err(*until),
             _ => {
                 self.in_flight.insert(txn);
@@ -67,6 +89,45 @@ impl ReservationTable {
             }
             all.reserved.insert(txn, (ranges, now.plus(LIFETIME)));
         });
+        self.drain(env, earlier).await;
+    }
+
+    /// Begins a transaction's turn and waits for the commits in flight, or ends the turn if `ranges`
+    /// is empty.
+    pub(super) async fn observe_turn(
+        &self,
+        env: &Env,
+        of: (Age, TxnId),
+        ranges: Vec<KeyRange>,
+        lasts: Duration,
+    ) {
+        let (mut earlier, now) = (BTreeSet::new(), env.moment());
+        self.0.send_modify(|all| {
+            all.turns.retain(|other, (_, until)| *until > now && *other != of);
+            if !ranges.is_empty() {
+                earlier.clone_from(&all.in_flight);
+                all.turns.insert(of, (ranges, now.plus(lasts)));
+            }
+        });
+        self.drain(env, earlier).await;
+    }
+
+    /// Waits until no older transaction has a turn on any of these ranges.
+    pub(super) async fn await_older_turns(&self, env: &Env, age: Age, ranges: &[KeyRange]) {
+        let overlaps = |other: &KeyRange| ranges.iter().any(|own| own.overlaps(other));
+        let mut changes = self.0.subscribe();
+        loop {
+            let now = env.moment();
+            let blocks =
+                |(others, until): &(Vec<_>, Moment)| others.iter().any(overlaps).then_some(*until);
+            let until = changes.borrow_and_update().turns_before(age, now).find_map(blocks);
+            let Some(until) = until else { return };
+            let _ = env.timeout(until.since(now), Box::pin(changes.changed())).await;
+        }
+    }
+
+    /// Waits, up to a timeout, until these commits have finished.
+    async fn drain(&self, env: &Env, earlier: BTreeSet<TxnId>) {
         let mut all = self.0.subscribe();
         let drained =
             async { all.wait_for(|all| all.in_flight.is_disjoint(&earlier)).await.is_ok() };
@@ -81,7 +142,7 @@ impl ReservationTable {
         loop {
             let (now, mut admitted) = (env.moment(), Ok(()));
             self.0.send_if_modified(|all| {
-                admitted = all.admit(txn.id(), writes, now);
+                admitted = all.admit(txn.meta, writes, now);
                 false
             });
             let Err(expires) = admitted else { return Ok(Admitted(self, txn.id())) };

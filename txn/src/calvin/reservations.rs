@@ -10,7 +10,6 @@
 //! the transaction is validated like any other, so a lost or ignored reservation costs only a
 //! retry.
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use tokio::sync::watch;
 
 use super::requests::{Request, broadcast};
 use super::{snapshots, transaction};
-use crate::api::{Result, TxnError, TxnId};
+use crate::api::{Columns, Result, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::transaction::Transaction;
 
@@ -65,8 +64,13 @@ pub(super) async fn reserve(txn: &Transaction, range: &KeyRange) -> Result<()> {
     announced.push(range.clone());
     let recently = node.clock().now().earliest.minus(BUSY).min(txn.snapshot().unwrap_or_default());
     if txn.age().first == id
-        && snapshots::is_unchanged_between(node, slice::from_ref(range), recently, calvin.visible())
-            .await?
+        && snapshots::is_unchanged_between(
+            node,
+            &[(range.clone(), Columns::ALL)],
+            recently,
+            calvin.visible(),
+        )
+        .await?
     {
         return Ok(());
     }
@@ -81,10 +85,10 @@ pub(super) async fn reserve(txn: &Transaction, range: &KeyRange) -> Result<()> {
         false
     });
     let now = calvin.reached(send(node, id, ranges).await).await?;
-    let reads = transaction::read_set(txn).reads;
-    if !snapshots::is_unchanged_between(node, &reads.ranges, reads.at, now).await? {
+    let read = transaction::read_set(txn);
+    if !snapshots::is_unchanged_at(node, &read, now).await? {
         return Err(TxnError::Conflict);
     }
-    txn.advance_snapshot(now, reads.ranges.len());
+    txn.advance_snapshot(now, read.reads.ranges.len());
     Ok(())
 }

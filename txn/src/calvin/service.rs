@@ -44,6 +44,11 @@ impl Rpc for Request {
                     node.calvin().reservations.observe(node.env(), txn, ranges).await;
                     answer(Ok(node.calvin().visible()))
                 }
+                Self::Turn { of, ranges, lasts, after } => {
+                    let _ = node.calvin().reached(after).await;
+                    node.calvin().reservations.observe_turn(node.env(), of, ranges, lasts).await;
+                    answer(Ok(node.calvin().visible()))
+                }
                 Self::Executed { from, through, digest } => {
                     lock(&node.calvin().reported).insert(from, (through, digest));
                     answer(Ok(()))
@@ -154,7 +159,7 @@ async fn recompute_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<
     let gone = || TxnError::TooOld { tablet: group_id(0), horizon };
     let input = input_log::input_at(&view, calvin.calendar, at)?.ok_or_else(gone)?;
     let change = &match input.task {
-        Task::Change(change) => change,
+        Task::Change(change) | Task::ChangeByColumn(change) => change,
         Task::Large(chunks) => large::assemble(&view, &chunks)?.ok_or_else(gone)?,
         Task::Collect(_) | Task::Remove(_) | Task::Chunk(_) => return Ok(Ok(())),
     };

@@ -16,7 +16,7 @@ use super::node::{Calvin, READ_TIMEOUT};
 use super::reads::Read;
 use super::requests::{PartitionRequest, SequencerRequest, ask_sequencer};
 use super::{closing, partitions, votes};
-use crate::api::{LockEpoch, Result, TabletRead, TxnError};
+use crate::api::{Columns, LockEpoch, Result, TabletRead, TxnError};
 use crate::gateway::rpc::Effect;
 use crate::gateway::{Node, routing};
 
@@ -122,14 +122,21 @@ pub(super) async fn is_unchanged(node: &Node, change: &Change) -> Result<bool> {
     for planned in &change.schema {
         node.calvin().check_schema(*planned, now)?;
     }
-    is_unchanged_between(node, &change.reads.ranges, change.reads.at, now).await
+    is_unchanged_at(node, change, now).await
 }
 
-/// Whether these ranges have no writes in `(since, now]`. Also returns false if garbage collection
-/// or a tablet move has left a partition unable to tell.
+/// Whether a transaction's reads would have the same results at `now`.
+pub(super) async fn is_unchanged_at(node: &Node, change: &Change, now: Timestamp) -> Result<bool> {
+    let ranges: Vec<_> =
+        change.read_ranges().map(|(range, columns)| (range.clone(), columns)).collect();
+    is_unchanged_between(node, &ranges, change.reads.at, now).await
+}
+
+/// Whether these columns of ranges have not changed in `(since, now]`. Also returns false if
+/// garbage collection or a tablet move has left a partition unable to tell.
 pub(super) async fn is_unchanged_between(
     node: &Node,
-    ranges: &[KeyRange],
+    ranges: &[(KeyRange, Columns)],
     since: Timestamp,
     now: Timestamp,
 ) -> Result<bool> {
@@ -140,10 +147,12 @@ pub(super) async fn is_unchanged_between(
     if calvin.partitions.is_unpartitioned() {
         return is_unchanged_locally(calvin, ranges, since, now).await;
     }
-    let mut parts: BTreeMap<Vec<NodeId>, Vec<KeyRange>> = BTreeMap::new();
+    let mut parts: BTreeMap<Vec<NodeId>, Vec<_>> = BTreeMap::new();
     let tablets = calvin.tablets();
-    for (tablet, range) in ranges.iter().flat_map(|range| tablets.parts(range)) {
-        parts.entry(calvin.partitions.holders(tablet)).or_default().push(range);
+    for (range, columns) in ranges {
+        for (tablet, part) in tablets.parts(range) {
+            parts.entry(calvin.partitions.holders(tablet)).or_default().push((part, *columns));
+        }
     }
     let asked = parts.into_iter().map(async |(holders, ranges)| {
         let asked = |peer| {
@@ -157,11 +166,11 @@ pub(super) async fn is_unchanged_between(
     Ok(unchanged.into_iter().all(|unchanged| unchanged))
 }
 
-/// Whether these ranges of this node's partition have no writes in `(since, until]`. Also returns
-/// false if this node cannot tell.
+/// Whether these columns of ranges in this node's partition have not changed in `(since, until]`.
+/// Also returns false if this node cannot tell.
 pub(super) async fn is_unchanged_locally(
     calvin: &Calvin,
-    ranges: &[KeyRange],
+    ranges: &[(KeyRange, Columns)],
     since: Timestamp,
     until: Timestamp,
 ) -> Result<bool> {
@@ -174,12 +183,13 @@ pub(super) async fn is_unchanged_locally(
     }
     // Also assume a change if the snapshot may lack rows that have moved into or out of this
     // partition.
-    if !Arc::ptr_eq(&history, &calvin.history()) || !history.have(&calvin.partitions, ranges, until)
+    if !Arc::ptr_eq(&history, &calvin.history())
+        || !history.have(&calvin.partitions, ranges.iter().map(|it| &it.0), until)
     {
         return Ok(false);
     }
-    for range in ranges {
-        if view.changed_between(range, since, until.next())? {
+    for (range, columns) in ranges {
+        if columns.differ(&view, range, since, until)? {
             return Ok(false);
         }
     }

@@ -25,6 +25,7 @@ use super::requests::{self, Request};
 use super::reservation_table::ReservationTable;
 use super::sequencer::{Driver, Sequencer};
 use super::service::CalvinService;
+use super::turns::Failures;
 use super::validate::Metadata;
 use super::vote_cache::VoteCache;
 use crate::api::{Result, TxnError, decode, encode};
@@ -170,6 +171,7 @@ async fn open(
         votes: VoteCache::default(),
         confirmations: Confirmations::default(),
         reservations: ReservationTable::default(),
+        failures: Failures::default(),
         calendar,
         sequencers,
         home: groups::home(&roster.own().region, &records, &members),

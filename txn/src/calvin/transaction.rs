@@ -16,10 +16,11 @@ use crate::tablets::map::SYSTEM_TABLET;
 pub(super) fn read_set(txn: &Transaction) -> Change {
     let at = txn.snapshot().unwrap_or_default();
     let state = txn.state();
-    let ranges = state.read.ranges.lock().iter().cloned().collect();
+    let (ranges, columns) = state.read.ranges.lock().iter().cloned().unzip();
     let planned = state.schema.iter().filter(|(it, _)| !state.read.raised.contains_key(it));
     Change {
         reads: ReadSet { at, keys: Vec::new(), ranges },
+        columns,
         schema: planned.map(|(table, version)| (*table, *version)).collect(),
         ..Change::default()
     }
@@ -41,6 +42,7 @@ pub(super) async fn check_snapshot(txn: &Transaction) -> Result<()> {
 pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committed> {
     let began = txn.node.env().moment();
     let reserved = txn.state().read.reserved.take();
+    let turn = txn.state().read.turn.take();
     let admitted = txn.node.calvin().reservations.admit(txn, &writes).await?;
     let mut change = Change { mutations: writes.into_values().collect(), ..read_set(txn) };
     {
@@ -70,7 +72,7 @@ pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committ
             outcome => break outcome?,
         }
     };
-    drop((admitted, reserved));
+    drop((admitted, reserved, turn));
     if access != CatalogAccess::Read {
         catalog::announce_change(&txn.node, committed.at, access).await;
     }
@@ -78,6 +80,14 @@ pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committ
 }
 
 async fn submit(txn: &Transaction, change: &Change) -> Result<Committed> {
+    let outcome = validate_or_sequence(txn, change).await;
+    if matches!(outcome, Err(TxnError::Conflict)) {
+        txn.node.calvin().failures.record(txn, change);
+    }
+    outcome
+}
+
+async fn validate_or_sequence(txn: &Transaction, change: &Change) -> Result<Committed> {
     let (env, began) = (txn.node.env(), txn.node.env().moment());
     if change.mutations.is_empty() && change.fences.is_empty() {
         // A transaction without writes need not go through a sequencer. If its reads are still

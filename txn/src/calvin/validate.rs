@@ -57,10 +57,10 @@ pub(super) fn validate(
             return Ok(Err(TxnError::Conflict));
         }
     }
-    for range in &reads.ranges {
+    for (range, columns) in change.read_ranges() {
         let misses = mutants::is("absences-not-validated")
             && view.scan(range, reads.at, meridian_storage::Direction::Forward)?.next().is_none();
-        if !misses && view.changed_between(range, reads.at, at)? {
+        if !misses && columns.differ(view, range, reads.at, at.prev())? {
             return Ok(Err(TxnError::Conflict));
         }
     }

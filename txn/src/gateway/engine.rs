@@ -7,6 +7,7 @@
 
 use std::any::Any;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -17,9 +18,11 @@ use meridian_truetime::{Moment, Timestamp};
 use super::Node;
 use super::retry::Retry;
 use super::transaction::Transaction;
+use super::transaction::restore::GrantedLocks;
 use crate::api::{
-    Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures,
-    ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, LockSavepoint, Member, OwnWrites,
+    Procedures, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock,
+    WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
@@ -69,7 +72,7 @@ pub(crate) trait Reads: Send + Sync {
         node: &Node,
         tablet: TabletId,
         at: ReadAt,
-        range: &KeyRange,
+        ranges: &[KeyRange],
     ) -> Result<TabletRead>;
 
     async fn open_locked(
@@ -134,6 +137,17 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
     async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<()> {
         Ok(())
     }
+
+    /// See [`Transaction::await_turn`]. Locks are granted in order of age, so they need no turns.
+    async fn await_turn(&self, _txn: &Transaction) {}
+
+    /// Takes lost locks again, and fails with a conflict if their rows have changed.
+    async fn relock(&self, _txn: &Transaction, _locks: Vec<GrantedLocks>) -> Result<()> {
+        Err(TxnError::Conflict)
+    }
+
+    /// Starts to release the locks of some savepoints, or to reduce them to read locks.
+    fn unlock(&self, _txn: &Transaction, _savepoints: Range<LockSavepoint>, _keeps_reads: bool) {}
 
     /// Called at rollback. Starts to release the transaction's locks, or the ranges that it passed
     /// to `reserve`. Does not wait for other nodes.

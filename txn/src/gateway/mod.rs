@@ -10,6 +10,7 @@
 //! | [`RoutingHints`], [`Departures`] | known leaders; slow and stopping nodes | [`routing`], [`follower_reads`] |
 //! | [`Deduplicator`] | recent responses | [`rpc`] |
 //! | [`ActiveTransactions`] | the tablets in which transactions have locks | [`transaction`] |
+//! | [`WaitRegistry`], [`Sessions`] | blocked requests; advisory locks | [`deadlock`] |
 //! | [`Readers`] | the timestamps of running reads | [`garbage`] |
 //!
 //! The tablet map is stored in the system tablet, so routing a request may read the map, which is
@@ -19,7 +20,9 @@
 mod abandonment;
 mod active_transactions;
 pub(crate) mod admin;
+pub(crate) mod client_session;
 pub(crate) mod comparison;
+pub(crate) mod deadlock;
 mod deduplication;
 pub(crate) mod departures;
 pub(crate) mod engine;
@@ -54,12 +57,14 @@ use meridian_storage::{NodeId, Storage, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 
 use self::active_transactions::ActiveTransactions;
+use self::client_session::Sessions;
+use self::deadlock::registry::WaitRegistry;
 use self::deduplication::Deduplicator;
 use self::departures::Departures;
 use self::engine::Engine;
 use self::hints::RoutingHints;
 use self::roster::{Policy, Roster};
-use crate::api::{Result, TxnError};
+use crate::api::{ConcurrencyOptions, Result, TxnError};
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;
 
@@ -68,6 +73,9 @@ pub struct Node {
     id: NodeId,
     pub(crate) roster: Roster,
     pub(crate) policy: Policy,
+    concurrency: ConcurrencyOptions,
+    pub(crate) waits: Arc<WaitRegistry>,
+    sessions: Arc<Sessions>,
     pub(crate) departures: Departures,
     env: Env,
     clock: Arc<dyn TrueTime>,
@@ -145,6 +153,12 @@ impl Node {
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
+    }
+
+    /// The isolation levels and the lock policy.
+    #[must_use]
+    pub fn concurrency(&self) -> ConcurrencyOptions {
+        self.concurrency
     }
 
     /// Raft's timeouts.

@@ -5,7 +5,9 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Node;
+use super::deadlock::search::Party;
 use super::rpc::{Effect, ask};
+use super::transaction::row_locks::RowLockRequest;
 use crate::api::{ReadAt, Result, ScanRequest, TxnLock};
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -39,6 +41,15 @@ pub(super) enum Request {
         lock: TxnLock,
         scan: ScanRequest,
     },
+    /// Lock those of the keys that have a row in a snapshot.
+    LockRows {
+        tablet: TabletId,
+        lock: TxnLock,
+        keys: Vec<Vec<u8>>,
+        rows: RowLockRequest,
+    },
+    /// A probe of the deadlock detector.
+    Waits(Vec<Party>),
     Stale(Stale),
     /// Notifies the node that a DROP of `tables` committed at `at`. One of their tablets had no
     /// majority, so it missed the DROP and might serve requests again later. The receiving node

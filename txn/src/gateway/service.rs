@@ -7,7 +7,8 @@ use meridian_truetime::{Timestamp, Work};
 
 use super::requests::{Request, Stale};
 use super::rpc::{Rpc, answer};
-use super::{Node, comparison};
+use super::transaction::row_locks;
+use super::{Node, comparison, deadlock};
 use crate::api::{LeasedRead, ReadAt, Result, Row, ScanRequest, ScanResult, TabletRead, TxnError};
 
 /// The approximate size limit of a scan's response.
@@ -50,6 +51,10 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             let read = node.open_locked(tablet, lock, vec![scan.range.clone()]).await?;
             answer(Ok((read.grant(), read_page(node, &read, &scan).await?)))
         }
+        Request::LockRows { tablet, lock, keys, rows } => {
+            answer(Box::pin(row_locks::serve(node, (tablet, lock), keys, rows)).await)
+        }
+        Request::Waits(parties) => answer(Ok(deadlock::report(node, parties))),
         Request::Status => answer(node.replicas()),
         Request::Locks => answer(Ok(node.locks())),
         Request::OldestRead => answer(Ok(node.readers().oldest().unwrap_or(Timestamp::MAX))),
@@ -85,7 +90,7 @@ async fn serve_stale(node: &Node, stale: Stale) -> Result<Bytes> {
     })
 }
 
-fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>> {
+pub(super) fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>> {
     let row = |key: Vec<u8>| {
         let version = read.snapshot.get(&key, read.at)?;
         Ok(version.and_then(|it| Some(Row { key, ts: it.ts, value: it.value? })))

@@ -16,7 +16,8 @@ use super::engine::Engine;
 use super::hints::RoutingHints;
 use super::requests::Request;
 use super::roster::{Policy, Roster};
-use super::{Node, reconcile, rpc, uncertainty};
+use super::{Node, deadlock, reconcile, rpc, uncertainty};
+use crate::api::ConcurrencyOptions;
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;
 
@@ -25,6 +26,7 @@ pub(crate) struct NodeParts {
     pub(crate) id: NodeId,
     pub(crate) roster: Roster,
     pub(crate) policy: Policy,
+    pub(crate) concurrency: ConcurrencyOptions,
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
     pub(crate) storage: Storage,
@@ -45,6 +47,9 @@ pub(crate) fn assemble(parts: NodeParts, system: TabletDescriptor, engine: Engin
         id: parts.id,
         roster: parts.roster,
         policy: parts.policy,
+        concurrency: parts.concurrency,
+        waits: Arc::default(),
+        sessions: Arc::default(),
         departures: Departures::new(Arc::clone(&parts.env)),
         env: parts.env,
         clock: parts.clock,
@@ -72,5 +77,6 @@ pub(crate) fn assemble(parts: NodeParts, system: TabletDescriptor, engine: Engin
         Arc::clone(&node.admission).maintain(move || Some(this.upgrade()?.roster.peers())),
     );
     node.spawn_vital("the directory check", reconcile::run(Arc::downgrade(&node)));
+    node.spawn_vital("the deadlock detector", deadlock::run(Arc::downgrade(&node)));
     node
 }

@@ -2,6 +2,7 @@
 //! maintenance. Splits, merges and moves are in [`super::layout`].
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use meridian_truetime_macros::async_impl;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::tablet::reads;
-use super::{commit, leased_reads, reconcile};
+use super::{commit, leased_reads, reconcile, relock};
 use crate::api::{
-    Age, CommitProtocol, Committed, LeasedRead, OnePhaseTxn, OwnWrites, ReadAt, Result, TabletLock,
-    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    Age, CommitProtocol, Committed, ConflictCause, LeasedRead, LockMode, LockSavepoint,
+    OnePhaseTxn, OwnWrites, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError,
+    TxnLock, WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::Node;
@@ -25,6 +27,8 @@ use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Read
 use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, RESPONSE_TIMEOUT};
+use crate::gateway::transaction::restore::GrantedLocks;
+use crate::gateway::transaction::state::Wait;
 use crate::gateway::transaction::{Transaction, locking, new_meta};
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -58,9 +62,9 @@ impl Reads for TabletReads {
         node: &Node,
         tablet: TabletId,
         at: ReadAt,
-        range: &KeyRange,
+        ranges: &[KeyRange],
     ) -> Result<TabletRead> {
-        reads::snapshot(&node.tablet(tablet)?, at, range).await
+        reads::snapshot(&node.tablet(tablet)?, at, ranges, None).await
     }
 
     async fn open_locked(
@@ -70,7 +74,11 @@ impl Reads for TabletReads {
         lock: TxnLock,
         ranges: Vec<KeyRange>,
     ) -> Result<TabletRead> {
-        reads::locked(&node.tablet(tablet)?, lock, ranges).await
+        let tablet = node.tablet(tablet)?;
+        match lock.snapshot {
+            Some(at) => reads::snapshot(&tablet, ReadAt::Exact(at), &ranges, Some(lock.meta)).await,
+            None => reads::locked(&tablet, lock, ranges).await,
+        }
     }
 
     async fn open_stale(
@@ -84,7 +92,8 @@ impl Reads for TabletReads {
         let safe = node.spanner().safe_time.of(&tablet);
         if at > safe && tablet.replica().leader_term().is_some() {
             // Above the closed timestamp, the leader can still serve an ordinary snapshot read.
-            return reads::snapshot(&tablet, ReadAt::Exact(at), range).await;
+            return reads::snapshot(&tablet, ReadAt::Exact(at), std::slice::from_ref(range), None)
+                .await;
         }
         node.env().note(failpoints::STALE);
         reads::closed(&tablet.context, at, range, safe).await
@@ -154,9 +163,25 @@ impl ConcurrencyControl for TwoPhaseLocking {
         }
     }
 
+    async fn relock(&self, txn: &Transaction, locks: Vec<GrantedLocks>) -> Result<()> {
+        relock::restore(txn, locks).await
+    }
+
+    fn unlock(&self, txn: &Transaction, savepoints: Range<LockSavepoint>, keeps_reads: bool) {
+        for tablet in txn.held.requested() {
+            let savepoints = savepoints.clone();
+            let request = Request::Unlock { tablet, txn: txn.id(), savepoints, keeps_reads };
+            commit::rpc::send_detached(&txn.node, tablet, request);
+        }
+    }
+
     fn release(&self, txn: &Transaction) {
         commit::rpc::release_locks(txn, txn.held.requested());
     }
+}
+
+fn without_cause(error: TxnError) -> TxnError {
+    ConflictCause::of(&error).map_or(error, |_| TxnError::Conflict)
 }
 
 pub(super) struct TabletCommit;
@@ -170,12 +195,12 @@ impl AtomicCommit for TabletCommit {
         waiter: Option<Age>,
     ) -> Result<Timestamp> {
         let tablet = request.tablet;
-        let (mut meta, held, wait) = (new_meta(node), None, RESPONSE_TIMEOUT);
-        if let Some(waiter) = waiter {
-            // Make this write older than the transaction that waits for it. Wound-wait is free of
-            // deadlocks only if no transaction waits for a younger one.
-            meta.age.began = waiter.began.minus(Duration::from_nanos(1));
-        }
+        // Make this write older than the transaction that waits for it. Wound-wait is free of
+        // deadlocks only if no transaction waits for a younger one.
+        let age = waiter.map(|it| Age { began: it.began.prev(), ..it });
+        let txn = node.this()?.begin(age, CommitProtocol::default(), Timestamp::MIN);
+        let _in_flight = txn.lock_request(tablet, LockMode::EXCLUSIVE, Wait::Forever);
+        let (meta, held, wait) = (txn.meta, None, RESPONSE_TIMEOUT);
         request.txn =
             Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
         let deadline = Retry::new(node, RETRY_TIMEOUT).deadline;
@@ -185,7 +210,7 @@ impl AtomicCommit for TabletCommit {
                 ask_leader(node, tablet, request, Effect::Once).await;
             match written {
                 Err(TxnError::Locked) if node.env().moment() < deadline => {}
-                outcome => return outcome.map(|committed| committed.at),
+                outcome => return outcome.map(|committed| committed.at).map_err(without_cause),
             }
         }
     }
@@ -196,7 +221,8 @@ impl AtomicCommit for TabletCommit {
             Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
         let tablet = request.tablet;
         let request = Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX);
-        let written: Committed = ask_leader(node, tablet, request, Effect::Once).await?;
+        let written: Committed =
+            ask_leader(node, tablet, request, Effect::Once).await.map_err(without_cause)?;
         Ok(written.at)
     }
 

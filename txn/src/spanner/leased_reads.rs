@@ -12,10 +12,7 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::requests::Request;
-use super::tablet::reads;
-use crate::api::{Grant, Leased, Mode, Result, TxnError, TxnLock};
-use crate::failpoints;
-use crate::gateway::Node;
+use crate::api::{Leased, Mode, Result, TxnError};
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::locking::ask_locked;
@@ -76,30 +73,4 @@ pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timesta
         Some(error) => Err(error),
         None => Ok(txn.state().leased.values().map(|it| it.until).min().unwrap_or(Timestamp::MAX)),
     }
-}
-
-/// At the tablet's leader: locks ranges that were read under read leases. Fails if a range was
-/// written after its lease ended.
-pub(super) async fn relock(
-    node: &Node,
-    tablet: TabletId,
-    lock: TxnLock,
-    Leased { until, ranges }: Leased,
-    schema: &[(u64, u64)],
-) -> Result<(Grant, ())> {
-    let tablet = node.tablet(tablet)?;
-    let read = reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
-    node.env().note(failpoints::RELOCKED);
-    // Fail if the garbage collection horizon is above the lease's end. A row deleted since then may
-    // have lost its tombstone, and `changed_between` below would miss the deletion.
-    tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
-    for (table, version) in schema {
-        tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;
-    }
-    for (range, until) in &ranges {
-        if read.snapshot.changed_between(range, *until, Timestamp::MAX)? {
-            return Err(TxnError::Conflict);
-        }
-    }
-    Ok((read.grant(), ()))
 }

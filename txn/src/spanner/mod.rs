@@ -1,10 +1,10 @@
 //! The Spanner engine: two-phase locking and two-phase commit over tablets that are Raft groups
 //! (Corbett et al., *Spanner*, OSDI 2012).
 //!
-//! A transaction reads under [`locks`], which wound-wait keeps free of deadlocks, and buffers its
-//! writes at the gateway. It commits with one entry of a tablet's log, or by two-phase [`commit`].
-//! The leader takes the commit timestamp from its [`timestamps`] allocator, and makes the writes
-//! visible when the [`timestamp_policy`] allows: that is where commit wait happens.
+//! A transaction reads under [`locks`], and buffers its writes at the gateway. It commits with one
+//! entry of a tablet's log, or by two-phase [`commit`]. The leader takes the commit timestamp from
+//! its [`timestamps`] allocator, and makes the writes visible when the [`timestamp_policy`] allows:
+//! that is where commit wait happens.
 //!
 //! A leader serves reads within its leader lease without asking other nodes. Followers serve reads
 //! up to their [`safe_time`]. [`tablet::commands`] coordinates splits and merges with running
@@ -25,6 +25,7 @@ mod reconcile;
 mod reconfiguration;
 mod recovery;
 mod relocation;
+mod relock;
 mod replicas;
 mod requests;
 mod safe_time;

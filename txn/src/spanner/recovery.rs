@@ -4,7 +4,7 @@
 //! |---|---|
 //! | locks of a gateway that sends no heartbeats | releases them, unless the transaction is committing |
 //! | a transaction that stays in doubt | asks its coordinator for the outcome |
-//! | an undecided commit that has expired, or blocks an older transaction | aborts it, or asks its coordinator to |
+//! | an undecided commit that has expired, or blocks an older transaction under wound-wait | aborts it, or asks its coordinator to |
 //! | a commit that not all participants have acknowledged | notifies them again |
 //! | staged writes without locks; decisions past their retention | deletes them |
 
@@ -40,7 +40,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Sends heartbeats for this gateway's transactions to the tablets in which they have locks.
 pub(crate) async fn send_heartbeats(node: Weak<Node>) {
     while let Some(node) = tick_after(HEARTBEAT_INTERVAL, &node).await {
-        for (tablet, txns) in node.transactions.by_tablet() {
+        for (tablet, txns) in node.transactions.by_tablet(node.env().moment(), HEARTBEAT_INTERVAL) {
             rpc::send_detached(&node, tablet, Request::Heartbeat { tablet, txns });
         }
     }

@@ -1,5 +1,7 @@
 //! The Spanner engine's requests between nodes. Most go to a tablet's leader.
 
+use std::ops::Range;
+
 use meridian_replication::{Generation, Placement, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
@@ -10,7 +12,9 @@ use super::command::{Absorb, Content, Unchanged, Versions};
 use super::commit::one_entry::messages::CommittedWrites;
 use super::commit::two_phase::coordinator::Contention;
 use super::commit::two_phase::messages::{Anchor, Ballot, Commit, Prepare};
-use crate::api::{CommitProtocol, Leased, LockEpoch, Mutation, TxnId, TxnLock, WriteRequest};
+use crate::api::{
+    CommitProtocol, Leased, LockEpoch, LockSavepoint, Mutation, TxnId, TxnLock, WriteRequest,
+};
 use crate::tablets::placement::Target;
 
 /// A request to the node that a tablet's replica is on.
@@ -24,7 +28,7 @@ pub(crate) enum Request {
     PauseReadLeases {
         tablet: TabletId,
     },
-    /// Lock the ranges that were read under a read lease, and fail if they have changed.
+    /// Lock ranges that were read earlier, and fail if they have changed.
     Relock {
         tablet: TabletId,
         lock: TxnLock,
@@ -137,7 +141,7 @@ pub(crate) enum Request {
         tablet: TabletId,
         txn: TxnId,
     },
-    /// To a coordinator, for deadlock detection: `txn` waits for a lock, or blocks an older
+    /// To a coordinator, under wound-wait: `txn` waits for a lock, or blocks an older
     /// transaction.
     Contended {
         tablet: TabletId,
@@ -182,6 +186,19 @@ pub(crate) enum Request {
         lock: TxnLock,
         ranges: Vec<KeyRange>,
     },
+    /// Take the locks that a commit of these mutations needs.
+    LockWrites {
+        tablet: TabletId,
+        lock: TxnLock,
+        mutations: Vec<Mutation>,
+    },
+    /// Release the locks of these savepoints, or reduce them to read locks.
+    Unlock {
+        tablet: TabletId,
+        txn: TxnId,
+        savepoints: Range<LockSavepoint>,
+        keeps_reads: bool,
+    },
     Catalog(CatalogRequest),
 }
 
@@ -194,9 +211,9 @@ pub(crate) enum CatalogRequest {
     /// Wait until each unresponsive gateway answers or its catalog lease expires. Return the
     /// catalog version. `from` is the requesting gateway, which is not waited for.
     AwaitSilent { from: HolderId },
-    /// Lock `writes` and the catalog's version row, and return the version. Only with `may_wound`
-    /// does the request abort younger transactions that hold the version row.
-    Lock { lock: TxnLock, writes: Vec<KeyRange>, may_wound: bool },
+    /// Lock `writes` and the catalog's version row, and return the version. Only with `may_queue`
+    /// does the request join the version row's queue, where it may wound.
+    Lock { lock: TxnLock, writes: Vec<KeyRange>, may_queue: bool },
     /// To a gateway with a catalog lease: respond, to show that the gateway is reachable. If
     /// `revokes` is set, also give up the lease. The response is the highest timestamp at which the
     /// lease was used, or `None` if the gateway has not given it up.

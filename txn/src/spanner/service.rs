@@ -12,7 +12,7 @@ use super::commit::two_phase::participant::Outcomes;
 use super::commit::two_phase::{decide, prepare, resolve};
 use super::commit::{one_entry, one_phase, read_only, staged};
 use super::leader::Leader;
-use super::leased_reads;
+use super::relock;
 use super::requests::{CatalogRequest, Request};
 use super::tablet::{catalog, commands};
 use crate::api::{Committed, Result, TxnError};
@@ -92,11 +92,18 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             answer(Ok(leader.timestamps.read_leases.pause(node.clock().now().latest)))
         }
         Request::Relock { tablet, lock, leased, schema } => {
-            answer(leased_reads::relock(node, tablet, lock, leased, &schema).await)
+            answer(relock::serve(node, tablet, lock, leased, &schema).await)
         }
         Request::Lock { tablet, lock, ranges } => {
             let read = node.open_locked(tablet, lock, ranges).await?;
             answer(Ok((read.grant(), ())))
+        }
+        Request::LockWrites { tablet, lock, mutations } => {
+            answer(one_phase::leader::lock_writes(&node.tablet(tablet)?, lock, &mutations).await)
+        }
+        Request::Unlock { tablet, txn, savepoints, keeps_reads } => {
+            leader(node, tablet).await?.locks.unlock(txn, &savepoints, keeps_reads);
+            answer(Ok(()))
         }
         Request::Catalog(request) => Box::pin(serve_catalog(node, request)).await?,
         other => Box::pin(serve_administration(node, other)).await?,
@@ -114,8 +121,8 @@ async fn serve_catalog(node: &Node, request: CatalogRequest) -> Result<Bytes> {
         CatalogRequest::AwaitSilent { from } => {
             answer(catalog::await_silent_holders(&system?, node, from).await)
         }
-        CatalogRequest::Lock { lock, writes, may_wound } => {
-            answer(catalog::lock_version(&system?, node, lock, writes, may_wound).await)
+        CatalogRequest::Lock { lock, writes, may_queue } => {
+            answer(catalog::lock_version(&system?, node, lock, writes, may_queue).await)
         }
     })
 }

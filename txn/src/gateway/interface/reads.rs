@@ -70,7 +70,20 @@ impl Node {
         at: ReadAt,
         range: &KeyRange,
     ) -> Result<TabletRead> {
-        self.engine.reads.open_read(self, tablet, at, range).await
+        self.open_ranges(tablet, at, std::slice::from_ref(range)).await
+    }
+
+    /// As [`Self::open_read`], for several ranges. It does not wait for writes between them.
+    ///
+    /// # Errors
+    /// As for [`Self::open_read`].
+    pub async fn open_ranges(
+        &self,
+        tablet: TabletId,
+        at: ReadAt,
+        ranges: &[KeyRange],
+    ) -> Result<TabletRead> {
+        self.engine.reads.open_read(self, tablet, at, ranges).await
     }
 
     /// Checks the schema `version` of `table` that a read was planned with. Fails if the local

@@ -2,8 +2,8 @@
 
 use meridian_truetime::Timestamp;
 
-use super::Transaction;
-use crate::api::{CommitPath, CommitReport, Committed, Result, TxnError};
+use super::{Transaction, restore};
+use crate::api::{CommitPath, CommitReport, Committed, ConflictCause, OwnWrites, Result, TxnError};
 use crate::gateway::abandonment;
 
 impl Transaction {
@@ -44,25 +44,39 @@ impl Transaction {
     /// Tries to abort the transaction after the future of [`Self::commit`] was dropped. Returns
     /// false if it may have committed, or still may.
     pub async fn cancel(&self) -> bool {
-        self.node.engine.commits.cancel(self).await
+        let successor = self.state().successor.clone();
+        self.node.engine.commits.cancel(successor.as_deref().unwrap_or(self)).await
     }
 
     /// Aborts the transaction and releases its locks.
     pub fn roll_back(&self) {
-        if !std::mem::replace(&mut self.state().has_ended, true) {
+        if self.active.close() {
             self.concurrency().release(self);
         }
     }
 }
 
 async fn commit_writes(txn: &Transaction) -> Result<Committed> {
-    let (writes, size) = {
+    let (writes, size, is_restorable) = {
         let mut state = txn.state();
-        if std::mem::replace(&mut state.has_ended, true) {
-            return Err(TxnError::Conflict);
-        }
         let size = state.writes.size();
-        (state.writes.finish(), size)
+        (state.writes.finish(), size, state.is_restorable())
     };
-    txn.node.engine.commits.commit(txn, writes, size).await
+    match is_restorable && txn.active.is_open() {
+        true => Box::pin(restore::commit(txn, writes, size)).await,
+        false => attempt(txn, writes, size).await,
+    }
+}
+
+pub(super) async fn attempt(
+    txn: &Transaction,
+    writes: OwnWrites,
+    size: usize,
+) -> Result<Committed> {
+    txn.restore_locks().await.inspect_err(|_| txn.roll_back())?;
+    if !txn.active.close() {
+        return Err(TxnError::Conflict);
+    }
+    let outcome = txn.node.engine.commits.commit(txn, writes, size).await;
+    outcome.map_err(|error| ConflictCause::of(&error).map_or(error, |cause| txn.conflict(cause)))
 }

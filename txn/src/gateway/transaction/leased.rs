@@ -22,20 +22,21 @@ impl Transaction {
         let age = self.age();
         // A transaction that outlasts a read lease aborts if the rows have changed, and so could
         // each of its retries. A retry therefore takes locks once the first attempt is older than
-        // one read lease. Wound-wait then guarantees that it eventually finishes.
+        // one read lease. Its age then guarantees that it eventually finishes.
         let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
-        (!may_starve && ranges < MAX_RANGES)
+        (!may_starve && state.restorable.is_none() && ranges < MAX_RANGES)
             .then_some(ReadAt::Strong { min: state.after, began: now })
     }
 
     /// Call this after each read. The read may have seen a commit that is later than the expiry of
     /// one of the transaction's read leases. In that case, this method locks the ranges that were
-    /// read under read leases, and checks that they are unchanged.
+    /// read under read leases, and checks that they are unchanged. It also restores lost locks.
     ///
     /// # Errors
     /// [`crate::TxnError::Conflict`] if they have changed.
     pub async fn check_leased_reads(&self) -> Result<()> {
+        self.restore_locks().await?;
         let has_passed = {
             let state = self.state();
             state.leased.values().any(|leased| leased.until < state.after)

@@ -6,7 +6,7 @@
 //!
 //! A scan locks the whole range that it asks for. A transaction that has not yet voted in two-phase
 //! commit loses its locks if the leader changes, or if a split or merge moves a locked key to
-//! another tablet. It then fails with [`TxnError::Conflict`].
+//! another tablet. It then fails with [`TxnError::Conflict`], unless it can [`restore`] them.
 //!
 //! If the leader changes after the vote, the new leader normally restores only the write locks. The
 //! reads stay valid: the commit timestamp must lie within the old leader's leader lease, and later
@@ -19,6 +19,8 @@ mod commit;
 mod leased;
 pub(crate) mod locking;
 mod reads;
+pub(crate) mod restore;
+pub(crate) mod row_locks;
 pub(crate) mod state;
 pub(super) mod validation;
 mod visits;
@@ -30,7 +32,8 @@ use meridian_truetime::{Moment, Timestamp};
 
 use self::state::{State, Wait};
 use super::Node;
-use super::active_transactions::LockEpochs;
+use super::active_transactions::{Active, LockEpochs};
+use super::client_session::ClientSession;
 use super::engine::ConcurrencyControl;
 use crate::api::{
     Age, Changes, CommitProtocol, OwnWrites, Result, Savepoint, TxnError, TxnId, TxnMeta,
@@ -56,6 +59,7 @@ pub struct Transaction {
     pub(crate) begun: Moment,
     state: Mutex<State>,
     pub(crate) held: Arc<LockEpochs>,
+    active: Arc<Active>,
     /// Under Calvin: the ranges whose writers this transaction has asked to delay during a long
     /// read ([`Transaction::reserve`]). The mutex serializes the calls of that method.
     pub(crate) announced: tokio::sync::Mutex<Vec<KeyRange>>,
@@ -72,7 +76,12 @@ impl Transaction {
         self.meta.id
     }
 
-    /// The transaction's wound-wait priority, which a retry should reuse.
+    /// Makes this the current transaction of a session.
+    pub fn belongs_to(&self, session: &Arc<ClientSession>) {
+        self.active.session.get_or_init(|| Arc::clone(session)).set_transaction(self.id());
+    }
+
+    /// The transaction's priority in conflicts, which a retry should reuse.
     #[must_use]
     pub fn age(&self) -> Age {
         self.meta.age
@@ -262,6 +271,7 @@ pub(super) fn begin(
 ) -> Transaction {
     let mut meta = new_meta(node);
     meta.age = age.unwrap_or(meta.age);
+    let active = node.transactions.add(meta, node.env());
     let state = State { after, ..State::default() };
     Transaction {
         node: Arc::clone(node),
@@ -270,7 +280,8 @@ pub(super) fn begin(
         began: protocol.present(node.clock().now()),
         begun: node.env().moment(),
         state: Mutex::new(state),
-        held: Arc::default(),
+        held: Arc::clone(&active.held),
+        active,
         announced: tokio::sync::Mutex::default(),
     }
 }

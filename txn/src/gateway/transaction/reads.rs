@@ -11,14 +11,15 @@ use super::Transaction;
 use super::locking::ask_locked;
 use super::state::Wait;
 use crate::api::{
-    Mode, ReadAt, Result, Row, ScanRequest, ScanResult, TxnError, changes_within, row_of,
+    LockMode, Mode, ReadAt, Result, Row, RowLock, ScanRequest, ScanResult, TxnError,
+    changes_within, row_of,
 };
 use crate::gateway::requests::{Request, Stale};
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::tablet_map::tablet_of;
 
 /// How many times a read may be routed again after tablets were split or merged.
-const MAX_REROUTES: u32 = 20;
+pub(super) const MAX_REROUTES: u32 = 20;
 
 impl Transaction {
     /// Locks keys until the transaction ends, and reads their rows, including the transaction's own
@@ -32,10 +33,27 @@ impl Transaction {
         mode: Mode,
         wait: Wait,
     ) -> Result<Vec<Option<Row>>> {
+        self.get_locked(keys, mode.into(), wait).await
+    }
+
+    /// As [`Self::get`], in any mode. The caller may use only the columns that the mode reads.
+    ///
+    /// # Errors
+    /// As for [`Self::get`].
+    pub async fn get_locked(
+        &self,
+        keys: Vec<Vec<u8>>,
+        mode: LockMode,
+        wait: Wait,
+    ) -> Result<Vec<Option<Row>>> {
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
         let own = self.own_writes();
-        self.reads(keys.iter().map(|key| KeyRange::point(key.clone())));
-        for key in &keys {
+        if let Some(read) = self.read_ranges() {
+            read.of_columns(mode.reads).add(keys.iter().map(|key| KeyRange::point(key.clone())));
+        }
+        // A written row is locked already, but not necessarily against foreign key checks.
+        let upgrades = mode == RowLock::Update.into();
+        for key in keys.iter().filter(|_| !upgrades) {
             if let Some(mutation) = own.get(key)? {
                 found.insert(key.clone(), row_of(&mutation));
             }
@@ -52,17 +70,21 @@ impl Transaction {
             }
             if by_tablet.is_empty() {
                 self.check_leased_reads().await?;
+                for key in keys.iter().filter(|_| upgrades) {
+                    found.extend(own.get(key)?.map(|mutation| (key.clone(), row_of(&mutation))));
+                }
                 return Ok(keys.iter().map(|key| found.get(key).cloned().flatten()).collect());
             }
             let reads = by_tablet.into_iter().map(|(tablet, keys)| async move {
-                if mode == Mode::Shared
+                if mode.row <= Some(RowLock::KeyShare)
                     && let Some(rows) = get_leased(self, tablet, &keys).await
                 {
                     return Ok((keys, rows));
                 }
                 let request = |lock| Request::LockedGet { tablet, lock, keys: keys.clone() };
-                let rows: Vec<Option<Row>> =
-                    ask_locked(self, &self.locking(tablet, mode, wait)?, request).await?;
+                let mut locking = self.request_locks(tablet, mode, wait)?;
+                locking.cover(keys.iter().map(|key| KeyRange::point(key.clone())));
+                let rows: Vec<Option<Row>> = ask_locked(self, &locking, request).await?;
                 Ok((keys, rows))
             });
             for read in join_all(reads).await {
@@ -135,18 +157,19 @@ async fn read_range(
             let scan = ScanRequest { range: part.clone(), at: read, limit, reverse: false };
             Request::LockedScan { tablet, lock, scan }
         };
-        let page: ScanResult =
-            match ask_locked(txn, &txn.locking(tablet, mode, wait)?, request).await {
-                Ok(page) => page,
-                Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })
-                    if attempts < MAX_REROUTES =>
-                {
-                    attempts += 1;
-                    txn.node.refresh_directory().await?;
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
+        let mut locking = txn.locking(tablet, mode, wait)?;
+        locking.cover([part.clone()]);
+        let page: ScanResult = match ask_locked(txn, &locking, request).await {
+            Ok(page) => page,
+            Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })
+                if attempts < MAX_REROUTES =>
+            {
+                attempts += 1;
+                txn.node.refresh_directory().await?;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
         let last = page.rows.last().map(|row| row.key.clone());
         rows.extend(page.rows.into_iter().map(|row| (row.key.clone(), row)));
         rest.start = match (page.more, last, part.end) {

@@ -6,9 +6,13 @@ use std::time::Duration;
 
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
-use crate::api::{CatalogDependency, CommitPath, CommitReport, Leased, WriteBuffer};
+use super::Transaction;
+use super::restore::Restorable;
+use crate::api::{
+    CatalogDependency, Columns, CommitPath, CommitReport, Leased, LockSavepoint, WriteBuffer,
+};
 use crate::sync::lock;
 use crate::tablets::protected_timestamps::Reading;
 
@@ -55,8 +59,13 @@ pub(crate) struct State {
     pub(crate) leased: BTreeMap<TabletId, Leased>,
     /// How long the commit may wait for locks.
     pub(crate) wait: Wait,
-    /// Whether the commit or rollback has begun.
-    pub(crate) has_ended: bool,
+    /// The savepoint that new locks belong to.
+    pub(super) savepoint: LockSavepoint,
+    pub(super) restorable: Option<Restorable>,
+    /// The attempt that continues a commit whose locks were lost.
+    pub(super) successor: Option<Arc<Transaction>>,
+    /// Whether a conflict with a known cause has occurred.
+    pub(super) has_conflict: bool,
     /// The tablet to which the commit request was sent.
     pub(crate) commit_sent_to: Option<TabletId>,
     /// The total time spent waiting for locks.
@@ -69,16 +78,27 @@ pub(crate) struct State {
 
 /// A shared handle to the read set of a transaction that takes no locks.
 #[derive(Clone, Debug, Default)]
-pub struct ReadRanges(pub(super) Arc<Mutex<BTreeSet<KeyRange>>>);
+pub struct ReadRanges {
+    pub(super) all: Arc<Mutex<BTreeSet<(KeyRange, Columns)>>>,
+    /// The columns of the ranges that are added through this handle, unless they are whole rows.
+    columns: Option<Columns>,
+}
 
 impl ReadRanges {
     /// Adds ranges to the read set.
     pub fn add(&self, ranges: impl IntoIterator<Item = KeyRange>) {
-        self.lock().extend(ranges);
+        let columns = self.columns.unwrap_or(Columns::ALL);
+        self.lock().extend(ranges.into_iter().map(|range| (range, columns)));
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<KeyRange>> {
-        lock(&self.0)
+    /// A handle for a read that uses only these columns.
+    #[must_use]
+    pub fn of_columns(self, columns: Columns) -> Self {
+        Self { columns: Some(columns), ..self }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<(KeyRange, Columns)>> {
+        lock(&self.all)
     }
 }
 
@@ -103,6 +123,8 @@ pub(crate) struct OptimisticReads {
     /// The ranges passed to `Transaction::reserve`. Gateways delay other transactions' writes to
     /// these ranges until this sender is dropped.
     pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
+    /// Ends the turn from `Transaction::await_turn` when it is dropped.
+    pub(crate) turn: Option<oneshot::Sender<()>>,
 }
 
 /// Statistics about a transaction's requests. Each request counts in full, even if it ran

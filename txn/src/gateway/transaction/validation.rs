@@ -12,7 +12,7 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::Transaction;
 use super::state::ReadRanges;
-use crate::api::{CommitProtocol, Computed, Result, TxnError};
+use crate::api::{CommitProtocol, Computed, ConflictCause, Result, TxnError};
 use crate::gateway::Node;
 
 impl Transaction {
@@ -31,7 +31,7 @@ impl Transaction {
     pub(crate) fn advance_snapshot(&self, at: Timestamp, checked: usize) {
         let read = &mut self.state().read;
         let is_complete =
-            Arc::strong_count(&read.ranges.0) == 1 && read.ranges.lock().len() == checked;
+            Arc::strong_count(&read.ranges.all) == 1 && read.ranges.lock().len() == checked;
         if is_complete && read.at.as_ref().is_some_and(|old| old.at() < at) {
             read.at = Some(self.node.readers().read_at(at));
         }
@@ -74,9 +74,13 @@ impl Transaction {
 
     /// Turns a read's `TooOld` error (the snapshot was garbage collected) into `Conflict`, so that
     /// the client retries the transaction with a newer snapshot. A re-execution cannot change its
-    /// snapshot, so it keeps `TooOld`. Other errors are unchanged.
+    /// snapshot, so it keeps `TooOld`. A leader's report of a conflict becomes `Conflict` too, and
+    /// its cause goes to the transaction's session.
     #[must_use]
     pub fn read_error(&self, error: TxnError) -> TxnError {
+        if let Some(cause) = ConflictCause::of(&error) {
+            return self.conflict(cause);
+        }
         match error {
             TxnError::TooOld { .. } if !self.state().read.is_reexecution => TxnError::Conflict,
             error => error,
@@ -98,6 +102,12 @@ impl Transaction {
         let mutations = state.writes.changes().values().cloned().collect();
         let schema = state.schema.iter().map(|(table, version)| (*table, *version)).collect();
         Computed { mutations, schema, answer, remote: state.read.remote.0 }
+    }
+
+    /// Under Calvin, lets a transaction whose earlier attempts have failed repeatedly wait until it
+    /// has priority on their rows. Call this before the first read.
+    pub async fn await_turn(&self) {
+        self.concurrency().await_turn(self).await;
     }
 
     /// Announces a long read of a range. Calvin then delays other writers of the range until the

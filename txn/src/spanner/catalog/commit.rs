@@ -11,7 +11,7 @@ use meridian_truetime::Timestamp;
 
 use super::LEASE_LENGTH;
 use super::holder::Pin;
-use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, Result};
+use crate::api::{CatalogAccess, CatalogVersion, LockPolicy, Mode, ReadAt, Result};
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::locking::ask_locked;
 use crate::spanner::commit::staged::gateway::TabletWrites;
@@ -105,9 +105,10 @@ async fn lock_catalog(
     let request = |lock| {
         // The version row is normally locked last, so waiting for its lock cannot deadlock. But a
         // transaction can lock the row early, when its many key locks are escalated to one range
-        // lock. Therefore fall back to wound-wait after a long wait.
-        let may_wound = locking.waited() > 2 * LEASE_LENGTH;
-        Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), may_wound })
+        // lock. Under wound-wait, therefore, join its queue only after a long wait.
+        let may_queue = txn.node.concurrency().lock_policy == LockPolicy::Wait
+            || locking.waited() > 2 * LEASE_LENGTH;
+        Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), may_queue })
     };
     let version = ask_locked(txn, &locking, request).await?;
 

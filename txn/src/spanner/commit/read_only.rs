@@ -5,7 +5,7 @@
 use futures::future::join_all;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
-use crate::api::{Committed, LockEpoch, Phases, Result, TxnError, TxnId};
+use crate::api::{Committed, ConflictCause, LockEpoch, Phases, Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
@@ -28,8 +28,8 @@ pub(super) async fn commit(txn: &Transaction, max_timestamp: Timestamp) -> Resul
         let request = Request::Release { tablet, txn: txn.id(), held: Some(epoch), at };
         txn.ask::<()>(tablet, request, Effect::Once)
     });
-    if join_all(checks).await.iter().any(Result::is_err) {
-        return Err(TxnError::Conflict);
+    if let Some(error) = join_all(checks).await.into_iter().find_map(Result::err) {
+        return Err(ConflictCause::of(&error).map_or(TxnError::Conflict, |_| error));
     }
     let phases = Phases { prepare: env.moment().since(sent), ..Phases::default() };
     Ok(Committed { phases, ..Committed::untimed(Timestamp::MIN) })
@@ -55,7 +55,7 @@ pub(crate) async fn release(
         leader.term.reserve(at).await?;
         leader.timestamps.allocator().raise_high_water_mark(at);
         if !leader.locks.holds(txn, epoch) && !mutants::is("read-locks-unconfirmed") {
-            return Err(TxnError::Conflict);
+            return Err(leader.locks.loss(txn));
         }
     }
     leader.locks.release(txn);

@@ -6,17 +6,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::Mutex;
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::future::poll_immediate;
-use meridian_storage::KeyRange;
+use futures::future::{Either, poll_immediate, select};
+use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::events::Event;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp};
 use tokio::sync::oneshot;
 
-use crate::api::{Lock, LockEpoch, Mode, Mutation, Result, TxnError, TxnId, TxnMeta};
-use crate::spanner::locks::{Effect, LockTable, RequestId, WaitPolicy};
+use crate::api::{
+    ConflictCause, Lock, LockEpoch, LockPolicy, LockSavepoint, Mode, Mutation, Result, TxnError,
+    TxnId, TxnMeta,
+};
+use crate::gateway::deadlock::registry::{Blockers, WaitRegistry};
+use crate::gateway::deadlock::search::{Party, Resource, Verdict};
+use crate::spanner::locks::{Claim, Effect, LockTable, RequestId, WaitPolicy};
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
@@ -29,7 +36,7 @@ const MAX_LOGGED_BYTES: usize = 26 << 20;
 /// request times out.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
-/// A commit that writes more keys than this in a tablet takes one lock on their whole span.
+/// A commit that writes more unlocked keys than this in a tablet takes one lock on their whole span.
 const ESCALATION: usize = 1_000;
 
 /// The policy for a lock request that may wait for `wait`. With a zero `wait`, the request neither
@@ -39,8 +46,8 @@ pub(crate) fn wait_policy(wait: Duration) -> WaitPolicy {
 }
 
 /// The ranges that a transaction locks to apply these mutations.
-pub(crate) fn write_locks(mutations: &[Mutation]) -> Vec<KeyRange> {
-    let keys: BTreeSet<&[u8]> = mutations.iter().map(Mutation::key).collect();
+pub(crate) fn write_locks<'m>(mutations: impl IntoIterator<Item = &'m Mutation>) -> Vec<KeyRange> {
+    let keys: BTreeSet<&[u8]> = mutations.into_iter().map(Mutation::key).collect();
     if let (Some(first), Some(last), true) = (keys.first(), keys.last(), keys.len() > ESCALATION) {
         return vec![KeyRange::new(*first, KeyRange::point(*last).end)];
     }
@@ -49,7 +56,7 @@ pub(crate) fn write_locks(mutations: &[Mutation]) -> Vec<KeyRange> {
 
 /// Awaits a request for locks, and calls `report` if it has to wait.
 pub(super) async fn on_wait<T>(locks: impl Future<Output = T>, report: impl FnOnce()) -> T {
-    let mut locks = std::pin::pin!(locks);
+    let mut locks = pin!(locks);
     if let Some(granted) = poll_immediate(&mut locks).await {
         return granted;
     }
@@ -61,7 +68,9 @@ pub(super) async fn on_wait<T>(locks: impl Future<Output = T>, report: impl FnOn
 #[derive(Debug)]
 pub(crate) struct Locks {
     env: Env,
-    state: Mutex<State>,
+    tablet: TabletId,
+    waits: Arc<WaitRegistry>,
+    state: Arc<Mutex<State>>,
 }
 
 /// A transaction that has requested locks.
@@ -79,6 +88,8 @@ struct State {
     table: LockTable,
     waiting: BTreeMap<RequestId, (TxnId, oneshot::Sender<()>)>,
     holders: BTreeMap<TxnId, Holder>,
+    /// The transactions that were wounded, with the time of their last request or heartbeat.
+    wounded: BTreeMap<TxnId, Moment>,
     /// The next unused lock epoch.
     next: LockEpoch,
     /// The committing transactions that block older ones. Only their coordinators can abort them.
@@ -98,10 +109,22 @@ impl State {
                         let _ = granted.send(());
                     }
                 }
-                Effect::Wounded { victim, .. } => self.forget(victim),
+                Effect::Wounded { victim, .. } => self.mark_wounded(victim),
                 Effect::Pressed { pinned, .. } => self.wound_requests.push(pinned),
                 Effect::Refused(..) => {}
             }
+        }
+    }
+
+    fn mark_wounded(&mut self, victim: TxnId) {
+        self.wounded.extend(self.holders.get(&victim).map(|holder| (victim, holder.at)));
+        self.forget(victim);
+    }
+
+    fn loss(&self, txn: TxnId) -> TxnError {
+        match self.wounded.contains_key(&txn) {
+            true => ConflictCause::Wound.into_error(),
+            false => TxnError::Conflict,
         }
     }
 
@@ -113,6 +136,7 @@ impl State {
     fn end(&mut self, txn: TxnId) -> Option<Moment> {
         let since = self.holders.get(&txn).and_then(|holder| holder.since);
         self.forget(txn);
+        self.wounded.remove(&txn);
         let effects = self.table.release(txn);
         self.apply(effects);
         since
@@ -129,16 +153,13 @@ impl State {
 struct Waiting<'l> {
     locks: &'l Locks,
     request: RequestId,
-    /// When the request began to wait, if it had to.
-    blocked: Option<Moment>,
+    since: Moment,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if let Some(since) = self.blocked {
-            let env = &self.locks.env;
-            env.report(&Event::LockWait(env.moment().since(since)));
-        }
+        let env = &self.locks.env;
+        env.report(&Event::LockWait(env.moment().since(self.since)));
         let mut state = lock(&self.locks.state);
         if state.waiting.remove(&self.request).is_some() {
             let effects = state.table.cancel(self.request);
@@ -150,9 +171,16 @@ impl Drop for Waiting<'_> {
 impl Locks {
     /// Lock epochs are numbered from `first`, which is random so that no two leaders share an
     /// epoch.
-    pub(crate) fn new(env: Env, first: u64) -> Self {
+    pub(crate) fn new(
+        env: Env,
+        first: u64,
+        tablet: TabletId,
+        policy: LockPolicy,
+        waits: Arc<WaitRegistry>,
+    ) -> Self {
         let state = State {
-            table: LockTable::new(),
+            table: LockTable::with_policy(policy),
+            wounded: BTreeMap::new(),
             waiting: BTreeMap::new(),
             holders: BTreeMap::new(),
             next: LockEpoch(first),
@@ -160,17 +188,16 @@ impl Locks {
             reported: 0,
             closed: false,
         };
-        Self { env, state: Mutex::new(state) }
+        Self { env, tablet, waits, state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Waits for a lock, and returns the transaction's lock epoch. Fails with
-    /// [`TxnError::Conflict`] if the epoch `held` has ended or the transaction is wounded, and with
+    /// Waits for a lock, and returns the transaction's lock epoch. Fails with a conflict if the
+    /// epoch `held` has ended or the transaction is wounded or deadlocked, and with
     /// [`TxnError::Locked`] if it would have to wait and the policy forbids that.
     pub(crate) async fn acquire(
         &self,
         (meta, held): (TxnMeta, Option<LockEpoch>),
-        range: KeyRange,
-        mode: Mode,
+        claim: Claim,
         policy: WaitPolicy,
     ) -> Result<LockEpoch> {
         let (request, epoch, granted, blocked) = {
@@ -178,13 +205,13 @@ impl Locks {
             let before = state.holders.get(&meta.id).copied();
             let known = before.map(|holder| holder.epoch);
             if state.closed || (held.is_some() && held != known) {
-                return Err(TxnError::Conflict);
+                return Err(state.loss(meta.id));
             }
             let epoch = known.unwrap_or(state.next);
             state.next = LockEpoch(state.next.0.wrapping_add(u64::from(known.is_none())));
             let since = before.and_then(|holder| holder.since);
             state.holders.insert(meta.id, Holder { at: now, epoch, since });
-            let (request, effects) = state.table.request(meta.id, meta.age, range, mode, policy);
+            let (request, effects) = state.table.claim(meta.id, meta.age, claim, policy);
             if let [Effect::Refused(..)] = effects[..] {
                 return Err(TxnError::Locked);
             }
@@ -193,14 +220,68 @@ impl Locks {
             state.apply(effects);
             (request, epoch, granted, state.waiting.contains_key(&request).then_some(now))
         };
-        let _waiting = Waiting { locks: self, request, blocked };
-        let _span = blocked.map(|_| Span::of(Cause::Lock));
-        granted.await.map_err(|_| TxnError::Conflict)?;
+        if let Some(since) = blocked {
+            Box::pin(self.wait(meta, Waiting { locks: self, request, since }, granted)).await?;
+        }
         let now = self.env.moment();
         if let Some(holder) = lock(&self.state).holders.get_mut(&meta.id) {
             holder.since.get_or_insert(now);
         }
         Ok(epoch)
+    }
+
+    /// Waits for a grant, and carries out the verdicts of the deadlock detector meanwhile.
+    async fn wait(
+        &self,
+        TxnMeta { id, age }: TxnMeta,
+        waiting: Waiting<'_>,
+        mut granted: oneshot::Receiver<()>,
+    ) -> Result<()> {
+        let _span = Span::of(Cause::Lock);
+        let (state, request) = (Arc::clone(&self.state), waiting.request);
+        let blockers = move || match lock(&state).table.blockers(age, request) {
+            (holders, Some(first)) if holders.is_empty() => {
+                Blockers { parties: vec![Party::Txn(first)], is_queued: true }
+            }
+            (holders, _) => Blockers::holders(holders.into_iter().map(Party::Txn)),
+        };
+        let resource = Resource::Lock(self.tablet);
+        let mut registration =
+            self.waits.register((Party::Txn(id), age), resource, waiting.since, blockers);
+        loop {
+            let verdict = match select(&mut granted, pin!(registration.verdict())).await {
+                Either::Left((grant, _)) => return grant.map_err(|_| self.loss(id)),
+                Either::Right((verdict, _)) => verdict,
+            };
+            let mut state = lock(&self.state);
+            let effects = match verdict {
+                Verdict::Abort(cycle) => return Err(ConflictCause::Deadlock(cycle).into_error()),
+                Verdict::Overtake => state.table.overtake(age, request),
+                Verdict::Wound(victim) if state.table.is_pinned(victim) => continue,
+                Verdict::Wound(victim) => {
+                    state.mark_wounded(victim);
+                    state.table.release(victim)
+                }
+            };
+            state.apply(effects);
+        }
+    }
+
+    /// The error for a transaction that has lost its locks.
+    pub(crate) fn loss(&self, txn: TxnId) -> TxnError {
+        lock(&self.state).loss(txn)
+    }
+
+    /// See [`LockTable::keep_row_lock`].
+    pub(super) fn keep_row_lock(&self, txn: TxnMeta, key: &KeyRange) -> bool {
+        lock(&self.state).table.keep_row_lock(txn.id, txn.age, key)
+    }
+
+    /// See [`LockTable::unlock`].
+    pub(crate) fn unlock(&self, txn: TxnId, savepoints: &Range<LockSavepoint>, keeps_reads: bool) {
+        let mut state = lock(&self.state);
+        let effects = state.table.unlock(txn, savepoints, keeps_reads);
+        state.apply(effects);
     }
 
     /// Runs a lock request, and fails with [`TxnError::Locked`] after `min(wait, MAX_WAIT)`. The
@@ -293,6 +374,7 @@ impl Locks {
             if let Some(holder) = state.holders.get_mut(txn) {
                 holder.at = now;
             }
+            state.wounded.entry(*txn).and_modify(|at| *at = now);
         }
     }
 
@@ -306,6 +388,7 @@ impl Locks {
         for txn in silent {
             state.end(txn);
         }
+        state.wounded.retain(|_, at| now.since(*at) <= timeout);
         let State { holders, table, .. } = &mut *state;
         holders.retain(|txn, holder| is_alive(holder) || table.knows(*txn));
     }
@@ -355,7 +438,7 @@ mod tests {
     ) -> Option<Result<LockEpoch>> {
         let range = KeyRange::point(vec![key]);
         let asking = (meta(txn), held);
-        locks.acquire(asking, range, Mode::Exclusive, WaitPolicy::Wait).now_or_never()
+        locks.acquire(asking, Claim::new(range, Mode::Exclusive), WaitPolicy::Wait).now_or_never()
     }
 
     #[test]
@@ -366,7 +449,8 @@ mod tests {
     }
 
     fn check_epochs(env: Env) {
-        let locks = Locks::new(env, u64::MAX);
+        let locks =
+            Locks::new(env, u64::MAX, TabletId::new(1), LockPolicy::WoundWait, Arc::default());
         let first = acquire(&locks, 2, None, 1).expect("at once").expect("granted");
         assert_eq!(acquire(&locks, 2, None, 2), Some(Ok(first)), "as if asked at the same time");
         assert_eq!(acquire(&locks, 2, Some(first), 3), Some(Ok(first)));
@@ -380,7 +464,10 @@ mod tests {
         assert_ne!(late, first);
 
         // What was read under the lost locks may have changed, so their epoch is refused.
-        assert_eq!(acquire(&locks, 2, Some(first), 2), Some(Err(TxnError::Conflict)));
+        assert_eq!(
+            acquire(&locks, 2, Some(first), 2),
+            Some(Err(ConflictCause::Wound.into_error()))
+        );
         assert!(!locks.pin(meta(2).id, first));
         assert!(locks.pin(meta(2).id, late));
     }

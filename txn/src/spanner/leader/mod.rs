@@ -48,10 +48,10 @@ use super::commit::two_phase::coordinator::Contention;
 use super::commit::two_phase::log;
 use super::commit::two_phase::messages::Part;
 use super::commit::two_phase::participant::{InDoubt, Outcomes, Participant};
-use super::locks::WaitPolicy;
+use super::locks::{Claim, WaitPolicy};
 use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
-use crate::api::{LockEpoch, Mode, Result, TxnError, TxnId, TxnMeta};
+use crate::api::{Columns, LockEpoch, LockMode, LockPolicy, Mutation, Result, TxnId, TxnMeta};
 use crate::sync::lock;
 
 /// The components of a tablet's leader.
@@ -88,7 +88,13 @@ impl Leader {
             context: Arc::clone(context),
             term: Term::new(Arc::clone(context), term),
             timestamps: Timestamps::new(Arc::clone(context), term, prior_max),
-            locks: Locks::new(Arc::clone(&context.env), context.env.random()),
+            locks: Locks::new(
+                Arc::clone(&context.env),
+                context.env.random(),
+                context.id,
+                context.lock_policy,
+                Arc::clone(&context.waits),
+            ),
             split_latch: SplitLatch::default(),
             coordinator: CoordinatorDriver::default(),
             unlogged_outcomes: UnloggedOutcomes::default(),
@@ -112,38 +118,68 @@ impl Leader {
 
     /// Acquires locks one by one, and returns the transaction's *lock epoch*, a token that is valid
     /// as long as it keeps its locks. `held` is the token from its earlier requests in this tablet.
-    /// If those locks were lost, the result is [`TxnError::Conflict`].
+    /// If those locks were lost, the result is a conflict.
     pub(crate) async fn acquire(
         &self,
         txn: TxnMeta,
         mut held: Option<LockEpoch>,
-        wanted: Vec<(KeyRange, Mode)>,
+        wanted: Vec<Claim>,
         policy: WaitPolicy,
     ) -> Result<LockEpoch> {
         let skips_check = wanted.is_empty() && mutants::is("read-locks-unconfirmed");
-        for (range, mode) in wanted {
-            let request = self.locks.acquire((txn, held), range, mode, policy);
+        for claim in wanted {
+            let request = self.locks.acquire((txn, held), claim, policy);
             held = Some(on_wait(request, || self.report_blockers()).await?);
         }
-        held.filter(|it| skips_check || self.locks.holds(txn.id, *it)).ok_or(TxnError::Conflict)
+        held.filter(|it| skips_check || self.locks.holds(txn.id, *it))
+            .ok_or_else(|| self.locks.loss(txn.id))
     }
 
-    /// Acquires a transaction's write locks for two-phase commit. If a lock is not granted at once,
-    /// reports the wait to `coordinator` for deadlock detection.
+    /// The locks that a transaction needs to commit these mutations. If it has locked a row against
+    /// other writers, the stored version is stable, and only the columns that differ from it count.
+    pub(crate) fn write_claims(&self, txn: TxnMeta, mutations: &[Mutation]) -> Result<Vec<Claim>> {
+        let keyed = mutations.iter().map(|it| (KeyRange::point(it.key()), it));
+        let (locked, unlocked): (Vec<_>, Vec<_>) =
+            keyed.partition(|(key, _)| self.locks.keep_row_lock(txn, key));
+        let unlocked = write_locks(unlocked.into_iter().map(|(_, mutation)| mutation));
+        let mut claims: Vec<_> =
+            unlocked.into_iter().map(|range| Claim::new(range, LockMode::EXCLUSIVE)).collect();
+        if locked.is_empty() {
+            return Ok(claims);
+        }
+        let (keys, locked): (Vec<_>, Vec<_>) = locked.into_iter().unzip();
+        let view = self.view(&keys)?;
+        for (range, mutation) in keys.into_iter().zip(locked) {
+            let mut columns = Columns::ALL;
+            if let Mutation::Put { key, value } = mutation
+                && let Some(old) = view.get(key, Timestamp::MAX)?.and_then(|it| it.value)
+            {
+                columns = Columns::changed(&old, value);
+            }
+            claims.push(Claim::new(range, LockMode::writing(columns)));
+        }
+        Ok(claims)
+    }
+
+    /// Acquires a transaction's write locks for two-phase commit. Under wound-wait, reports a wait to
+    /// `coordinator`, which prevents deadlocks between commits.
     pub(crate) async fn lock_writes(
         &self,
         part: &Part,
         coordinator: TabletId,
     ) -> Result<LockEpoch> {
-        let wanted = write_locks(&part.mutations).into_iter().map(|it| (it, Mode::Exclusive));
-        let request = self.acquire(part.txn, part.held, wanted.collect(), WaitPolicy::Wait);
+        let wanted = self.write_claims(part.txn, &part.mutations)?;
+        let request = self.acquire(part.txn, part.held, wanted, WaitPolicy::Wait);
+        if self.context.lock_policy == LockPolicy::Wait {
+            return request.await;
+        }
         let (txn, contention) = (part.txn.id, Contention::WaitsIn(self.context.id));
         let event = Event::Contended { coordinator, txn, contention };
         on_wait(request, || self.context.machine.report(event)).await
     }
 
-    /// Reports each undecided transaction that has begun to block an older one to its coordinator,
-    /// for deadlock detection.
+    /// Reports each undecided transaction that has begun to block an older one to its coordinator.
+    /// Only wound-wait lists such transactions.
     fn report_blockers(&self) {
         for txn in self.locks.new_wound_requests() {
             let local = self.coordinator.with(|it| it.is_undecided(txn)).then_some(self.context.id);

@@ -66,6 +66,12 @@ impl Timestamps {
         overlapping.map(|(_, (txn, _))| *txn).collect()
     }
 
+    /// Whether a write with unknown keys is pending at or below `at`: an earlier leader's, or a merge.
+    pub(crate) fn has_unlisted(&self, allocator: &TabletTimestamps, at: Timestamp) -> bool {
+        let listed = lock(&self.pending);
+        allocator.pending_up_to(at).any(|at| !listed.contains_key(&at))
+    }
+
     /// Stops the write at `at` from blocking reads. Call it once the write is applied and past its
     /// commit wait, or once it is certain never to be applied.
     pub(crate) fn release(&self, at: Timestamp) {

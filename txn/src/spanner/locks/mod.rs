@@ -1,29 +1,17 @@
-//! The lock table of a tablet: two-phase locking, with wound-wait to resolve conflicts.
-//!
-//! Strict two-phase locking with wound-wait (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1;
-//! Rosenkrantz, Stearns and Lewis, *System Level Concurrency Control for Distributed Database
-//! Systems*, TODS 1978). A pure state machine: each operation returns its effects, such as granted
-//! requests and wounded transactions.
+//! The lock table of a tablet, for strict two-phase locking. A pure state machine: each operation
+//! returns its effects, such as granted requests and wounded transactions.
 //!
 //! # Guarantees
 //!
-//! * No two transactions hold conflicting locks on a common key ("yes" means compatible):
-//!
-//!   | held, wanted | shared | update | exclusive |
-//!   |---|---|---|---|
-//!   | shared    | yes | yes | no |
-//!   | update    | yes | no  | no |
-//!   | exclusive | no  | no  | no |
-//!
-//!   A lock on a range covers every key in it, whether there is a row or not: no phantoms.
-//! * A transaction that conflicts with a younger one *wounds* it: the younger one loses its locks
-//!   in this tablet at once, and must retry. A transaction waits only for older ones, and for
-//!   *pinned* ones, which are committing. Every deadlock therefore involves a pinned transaction.
-//!   The table reports a wait for a younger pinned transaction (`Effect::Pressed`), so that the
-//!   pinned transaction's coordinator can abort it.
-//! * No request overtakes a conflicting request of an older transaction. A retry keeps its age, so each
-//!   transaction eventually is the oldest, and none starves.
-//! * A transaction's locks are released all at once.
+//! * No two transactions hold locks of conflicting [modes](LockMode) on a common key. A lock on a
+//!   range covers every key in it, whether there is a row or not: no phantoms.
+//! * Under [`LockPolicy::Wait`], a request waits for any holder, and the caller detects deadlocks.
+//! * Under [`LockPolicy::WoundWait`] (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1), a request
+//!   *wounds* a younger holder, which loses its locks in this tablet at once. It waits only for older
+//!   transactions, and for *pinned* ones, which are committing. The table reports a wait for a younger
+//!   pinned transaction (`Effect::Pressed`), so that its coordinator can abort it.
+//! * Requests are granted in order of age, except that a transaction passes the requests that wait
+//!   for it. A retry keeps its age, so each transaction eventually is the oldest, and none starves.
 //!
 //! # Caveats
 //!
@@ -34,17 +22,18 @@
 //!   Releasing locks repeats that scan for each waiting request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use meridian_storage::KeyRange;
 use meridian_truetime::mutants;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Age, Lock, Mode, TxnId};
+use crate::api::{Age, Lock, LockMode, LockPolicy, LockSavepoint, Mode, RowLock, TxnId};
 
 /// What a request does when it can't be granted at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WaitPolicy {
-    /// Wound younger holders, and wait for the others.
+    /// Wait, or wound the holder, as the table's policy says.
     Wait,
     /// Fail at once, as for NOWAIT and SKIP LOCKED.
     None,
@@ -86,26 +75,42 @@ struct Owner {
     /// The keys on which the transaction has point locks.
     keys: Vec<Vec<u8>>,
     /// Locks on ranges.
-    ranges: Vec<(KeyRange, Mode)>,
+    ranges: Vec<Claim>,
+}
+
+/// A lock that is requested or held.
+#[derive(Clone, Debug)]
+pub(crate) struct Claim {
+    pub(crate) range: KeyRange,
+    pub(crate) mode: LockMode,
+    pub(crate) savepoint: LockSavepoint,
+}
+
+impl Claim {
+    /// A lock that lasts until its transaction ends.
+    pub(crate) fn new(range: KeyRange, mode: impl Into<LockMode>) -> Self {
+        Self { range, mode: mode.into(), savepoint: LockSavepoint::default() }
+    }
 }
 
 #[derive(Clone, Debug)]
 struct Held {
     owner: TxnId,
-    mode: Mode,
+    mode: LockMode,
+    savepoint: LockSavepoint,
     end: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
 struct Waiting {
     owner: TxnId,
-    range: KeyRange,
-    mode: Mode,
+    claim: Claim,
 }
 
 /// The locks of one tablet.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct LockTable {
+    policy: LockPolicy,
     owners: BTreeMap<TxnId, Owner>,
     /// Locks on single keys.
     keys: BTreeMap<Vec<u8>, Vec<Held>>,
@@ -135,11 +140,22 @@ fn overlap(a: &KeyRange, b: &KeyRange) -> bool {
     !a.intersect(b).is_empty()
 }
 
+impl Default for LockTable {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl LockTable {
-    /// An empty lock table.
+    /// An empty lock table with wound-wait.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        Self::with_policy(LockPolicy::WoundWait)
+    }
+
+    pub(crate) fn with_policy(policy: LockPolicy) -> Self {
+        let (owners, keys, ranges, waiting, requests) = Default::default();
+        Self { policy, owners, keys, ranges, waiting, requests }
     }
 
     /// Requests a lock on a range of keys, or on one ([`KeyRange::point`]). A lock that the
@@ -152,37 +168,120 @@ impl LockTable {
         mode: Mode,
         policy: WaitPolicy,
     ) -> (RequestId, Vec<Effect>) {
+        self.claim(owner, age, Claim::new(range, mode), policy)
+    }
+
+    /// As [`Self::request`], in any mode.
+    pub(crate) fn claim(
+        &mut self,
+        owner: TxnId,
+        age: Age,
+        claim: Claim,
+        policy: WaitPolicy,
+    ) -> (RequestId, Vec<Effect>) {
         self.requests += 1;
         let request = RequestId(self.requests);
-        let mut effects = Vec::new();
-        if self.has(owner, &range, mode) {
+        // The release of another savepoint's locks may be on its way, so those do not count.
+        let lasts = |it| it == claim.savepoint || it == LockSavepoint::default();
+        if self.covers(owner, &claim.range, claim.mode, lasts) {
             return (request, vec![Effect::Granted(request)]);
         }
+        let holders = self.holders(owner, &claim);
+        let Some(blocker) = holders.first().copied().or_else(|| self.older(owner, age, &claim))
+        else {
+            self.grant(owner, age, claim);
+            return (request, vec![Effect::Granted(request)]);
+        };
         if policy == WaitPolicy::None {
-            let in_the_way = self.holders(owner, &range, mode).into_iter().next();
-            if let Some(other) = in_the_way.or_else(|| self.older(owner, age, &range, mode)) {
-                effects.push(Effect::Refused(request, other));
-            } else {
-                self.grant(owner, age, range, mode);
-                effects.push(Effect::Granted(request));
-            }
-            return (request, effects);
+            return (request, vec![Effect::Refused(request, blocker)]);
         }
-        for other in self.holders(owner, &range, mode) {
-            let Some(holder) = self.owners.get(&other) else { continue };
-            if holder.age < age {
-                continue;
+        self.waiting.insert((age, request), Waiting { owner, claim });
+        let mut effects = Vec::new();
+        if self.policy == LockPolicy::WoundWait {
+            for other in holders {
+                match self.owners.get(&other).filter(|holder| holder.age >= age) {
+                    Some(Owner { pinned: true, .. }) => {
+                        effects.push(Effect::Pressed { pinned: other, by: owner });
+                    }
+                    Some(_) => {
+                        self.forget(other);
+                        effects.push(Effect::Wounded { victim: other, by: owner });
+                    }
+                    None => {}
+                }
             }
-            if holder.pinned {
-                effects.push(Effect::Pressed { pinned: other, by: owner });
-            } else {
-                self.forget(other);
-                effects.push(Effect::Wounded { victim: other, by: owner });
-            }
+            self.grant_waiting(&mut effects);
         }
-        self.waiting.insert((age, request), Waiting { owner, range, mode });
-        self.grant_waiting(&mut effects);
         (request, effects)
+    }
+
+    /// The holders that block a waiting request, and the first request that is queued before it.
+    pub(crate) fn blockers(
+        &self,
+        age: Age,
+        request: RequestId,
+    ) -> (BTreeSet<TxnId>, Option<TxnId>) {
+        let both = |Waiting { owner, claim }: &_| {
+            (self.holders(*owner, claim), self.older(*owner, age, claim))
+        };
+        self.waiting.get(&(age, request)).map(both).unwrap_or_default()
+    }
+
+    /// Grants a waiting request ahead of its turn, unless a holder blocks it.
+    pub(crate) fn overtake(&mut self, age: Age, request: RequestId) -> Vec<Effect> {
+        if self.blockers(age, request).0.is_empty()
+            && let Some(Waiting { owner, claim }) = self.waiting.remove(&(age, request))
+        {
+            self.grant(owner, age, claim);
+            return vec![Effect::Granted(request)];
+        }
+        Vec::new()
+    }
+
+    /// If a transaction has locked a row against other writers, makes that lock last until the
+    /// transaction ends, and returns true.
+    pub(crate) fn keep_row_lock(&mut self, owner: TxnId, age: Age, key: &KeyRange) -> bool {
+        let mode = RowLock::NoKeyUpdate.into();
+        let is_locked = self.covers(owner, key, mode, |_| true);
+        if is_locked && !self.covers(owner, key, mode, |it| it == LockSavepoint::default()) {
+            self.grant(owner, age, Claim::new(key.clone(), mode));
+        }
+        is_locked
+    }
+
+    /// Releases the locks that a transaction took under some savepoints, or reduces them to read locks.
+    pub(crate) fn unlock(
+        &mut self,
+        owner: TxnId,
+        savepoints: &Range<LockSavepoint>,
+        keeps_reads: bool,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        let Some(here) = self.owners.get_mut(&owner).filter(|it| !it.pinned) else {
+            return effects;
+        };
+        let reduce = |mode: &mut LockMode, savepoint| {
+            if savepoints.contains(&savepoint) {
+                *mode = if keeps_reads { LockMode::new(None, mode.reads) } else { LockMode::NONE };
+            }
+            *mode != LockMode::NONE
+        };
+        let reduce_at = |index: &mut BTreeMap<Vec<u8>, Vec<Held>>, start: &Vec<u8>| {
+            let Some(all) = index.get_mut(start) else { return false };
+            all.retain_mut(|held| held.owner != owner || reduce(&mut held.mode, held.savepoint));
+            let remains = all.iter().any(|held| held.owner == owner);
+            if all.is_empty() {
+                index.remove(start);
+            }
+            remains
+        };
+        here.keys.retain(|key| reduce_at(&mut self.keys, key));
+        here.ranges.retain_mut(|Claim { range, mode, savepoint }| {
+            !savepoints.contains(savepoint)
+                || reduce_at(&mut self.ranges, &range.start) && reduce(mode, *savepoint)
+        });
+        self.grant_waiting(&mut effects);
+        effects
     }
 
     /// Cancels a waiting request.
@@ -205,7 +304,7 @@ impl LockTable {
     /// Restores a prepared transaction's locks after a leader change.
     pub fn restore(&mut self, owner: TxnId, age: Age, locks: Vec<(KeyRange, Mode)>) {
         for (range, mode) in locks {
-            self.grant(owner, age, range, mode);
+            self.grant(owner, age, Claim::new(range, mode));
         }
         self.pin(owner);
     }
@@ -228,10 +327,11 @@ impl LockTable {
             return None;
         }
         let on_key = |key: &Vec<u8>| {
-            let held = self.keys.get(key)?.iter().find(|held| held.owner == owner)?;
-            Some((KeyRange::point(key.clone()), held.mode))
+            let own = self.keys.get(key)?.iter().filter(|held| held.owner == owner);
+            Some((KeyRange::point(key.clone()), own.map(|held| Mode::from(held.mode)).max()?))
         };
-        Some(keys.iter().filter_map(on_key).chain(ranges.iter().cloned()).collect())
+        let ranges = ranges.iter().map(|claim| (claim.range.clone(), claim.mode.into()));
+        Some(keys.iter().filter_map(on_key).chain(ranges).collect())
     }
 
     /// Releases a transaction's locks, and cancels its waiting requests.
@@ -245,12 +345,23 @@ impl LockTable {
     /// Whether a transaction holds a lock of at least this mode on the whole range.
     #[must_use]
     pub fn has(&self, owner: TxnId, range: &KeyRange, mode: Mode) -> bool {
-        let on_key = range.is_point()
-            && self.keys.get(&range.start).is_some_and(|held| {
-                held.iter().any(|held| held.owner == owner && held.mode >= mode)
-            });
-        let covers = |(held, at): &(KeyRange, Mode)| *at >= mode && held.contains_range(range);
-        on_key || self.owners.get(&owner).is_some_and(|owner| owner.ranges.iter().any(covers))
+        self.covers(owner, range, mode.into(), |_| true)
+    }
+
+    /// As [`Self::has`], among the locks of the selected savepoints.
+    fn covers(
+        &self,
+        owner: TxnId,
+        range: &KeyRange,
+        mode: LockMode,
+        select: impl Fn(LockSavepoint) -> bool,
+    ) -> bool {
+        let on_key = |it: &Held| it.owner == owner && it.mode.covers(mode) && select(it.savepoint);
+        let on_range = |it: &Claim| {
+            it.mode.covers(mode) && select(it.savepoint) && it.range.contains_range(range)
+        };
+        range.is_point() && self.keys.get(&range.start).is_some_and(|all| all.iter().any(on_key))
+            || self.owners.get(&owner).is_some_and(|owner| owner.ranges.iter().any(on_range))
     }
 
     /// Whether a transaction holds any lock.
@@ -275,10 +386,11 @@ impl LockTable {
     pub fn outside(&self, range: &KeyRange) -> BTreeSet<TxnId> {
         let outside = |owner: &Owner| {
             owner.keys.iter().any(|key| !range.contains(key))
-                || owner.ranges.iter().any(|(held, _)| !range.contains_range(held))
+                || owner.ranges.iter().any(|held| !range.contains_range(&held.range))
         };
         let held = self.owners.iter().filter(|(_, owner)| outside(owner)).map(|(id, _)| *id);
-        let wanted = self.waiting.values().filter(|wanted| !range.contains_range(&wanted.range));
+        let wanted =
+            self.waiting.values().filter(|wanted| !range.contains_range(&wanted.claim.range));
         held.chain(wanted.map(|wanted| wanted.owner)).filter(|id| !self.is_pinned(*id)).collect()
     }
 
@@ -287,34 +399,26 @@ impl LockTable {
     pub fn locks(&self) -> Vec<Lock> {
         let held = self.owners.iter().flat_map(|(id, owner)| {
             let (age, pinned) = (owner.age, owner.pinned);
-            let lock = |range, mode| {
+            self.held_by(*id, usize::MAX).into_iter().flatten().map(move |(range, mode)| {
                 let waits_for = BTreeSet::new();
                 Lock { owner: *id, age, pinned, range, mode, held: true, waits_for }
-            };
-            let ranges = owner.ranges.iter().map(|(range, mode)| lock(range.clone(), *mode));
-            let mode = |key: &Vec<u8>| {
-                let held = self.keys.get(key).into_iter().flatten();
-                held.filter(|held| held.owner == *id).map(|held| held.mode).max()
-            };
-            let on_key = |key| Some(lock(KeyRange::point(Vec::clone(key)), mode(key)?));
-            owner.keys.iter().filter_map(on_key).chain(ranges).collect::<Vec<_>>()
+            })
         });
-        let wanted = self.waiting.iter().map(|((age, _), waiting)| {
-            let Waiting { owner, range, mode } = waiting;
-            let mut waits_for = self.holders(*owner, range, *mode);
-            waits_for.extend(self.older(*owner, *age, range, *mode));
-            let pinned = self.is_pinned(*owner);
-            let (owner, age, range, mode) = (*owner, *age, range.clone(), *mode);
+        let wanted = self.waiting.iter().map(|(&(age, request), &Waiting { owner, ref claim })| {
+            let (mut waits_for, queued) = self.blockers(age, request);
+            waits_for.extend(queued);
+            let (pinned, range, mode) =
+                (self.is_pinned(owner), claim.range.clone(), claim.mode.into());
             Lock { owner, age, pinned, range, mode, held: false, waits_for }
         });
         held.chain(wanted).collect()
     }
 
     /// The other transactions that hold a conflicting lock.
-    fn holders(&self, owner: TxnId, range: &KeyRange, mode: Mode) -> BTreeSet<TxnId> {
+    fn holders(&self, owner: TxnId, Claim { range, mode, .. }: &Claim) -> BTreeSet<TxnId> {
         let mut holders = BTreeSet::new();
         let mut look = |held: &Held| {
-            if held.owner != owner && held.mode.conflicts(mode) {
+            if held.owner != owner && held.mode.conflicts(*mode) {
                 holders.insert(held.owner);
             }
         };
@@ -337,43 +441,48 @@ impl LockTable {
         holders
     }
 
-    /// An older transaction with a conflicting request.
-    fn older(&self, owner: TxnId, age: Age, range: &KeyRange, mode: Mode) -> Option<TxnId> {
-        let before = self.waiting.range(..(age, RequestId(0)));
-        let mut in_the_way = before.filter(|(_, waiting)| {
-            waiting.owner != owner && waiting.mode.conflicts(mode) && overlap(&waiting.range, range)
+    /// An older transaction with a conflicting request, unless that request waits for `owner`.
+    fn older(&self, owner: TxnId, age: Age, claim: &Claim) -> Option<TxnId> {
+        let mut before = self.waiting.range(..(age, RequestId(0))).map(|(_, waiting)| waiting);
+        let first = before.find(|other| {
+            other.owner != owner
+                && other.claim.mode.conflicts(claim.mode)
+                && overlap(&other.claim.range, &claim.range)
+                && !(self.knows(owner) && self.holders(other.owner, &other.claim).contains(&owner))
         });
-        in_the_way.next().map(|(_, waiting)| waiting.owner)
+        first.map(|waiting| waiting.owner)
     }
 
-    fn grant(&mut self, owner: TxnId, age: Age, range: KeyRange, mode: Mode) {
+    fn grant(&mut self, owner: TxnId, age: Age, claim: Claim) {
         let new = Owner { age, pinned: false, keys: Vec::new(), ranges: Vec::new() };
         let here = self.owners.entry(owner).or_insert(new);
+        let Claim { ref range, mode, savepoint } = claim;
         if !range.is_point() {
-            let held = Held { owner, mode, end: range.end.clone() };
+            let held = Held { owner, mode, savepoint, end: range.end.clone() };
             self.ranges.entry(range.start.clone()).or_default().push(held);
-            if mode == Mode::Exclusive {
+            if mode == LockMode::EXCLUSIVE && savepoint == LockSavepoint::default() {
                 // The range lock subsumes the transaction's point locks inside it.
                 let within = |key: &mut Vec<u8>| range.contains(key);
                 let keys: Vec<Vec<u8>> = here.keys.extract_if(.., within).collect();
                 remove(&mut self.keys, keys, owner);
             }
-            here.ranges.push((range, mode));
+            here.ranges.push(claim);
             return;
         }
         let on_key = self.keys.entry(range.start.clone()).or_default();
-        if let Some(held) = on_key.iter_mut().find(|held| held.owner == owner) {
-            held.mode = held.mode.max(mode);
-        } else {
-            on_key.push(Held { owner, mode, end: range.end });
-            here.keys.push(range.start);
+        if on_key.iter().all(|held| held.owner != owner) {
+            here.keys.push(claim.range.start);
+        }
+        match on_key.iter_mut().find(|held| held.owner == owner && held.savepoint == savepoint) {
+            Some(held) => held.mode = held.mode.union(mode),
+            None => on_key.push(Held { owner, mode, savepoint, end: claim.range.end }),
         }
     }
 
     fn forget(&mut self, owner: TxnId) {
         self.waiting.retain(|_, waiting| waiting.owner != owner);
         let Some(Owner { keys, ranges, .. }) = self.owners.remove(&owner) else { return };
-        let ranges = ranges.into_iter().map(|(range, _)| range.start);
+        let ranges = ranges.into_iter().map(|claim| claim.range.start);
         remove(&mut self.keys, keys, owner);
         remove(&mut self.ranges, ranges, owner);
     }
@@ -382,15 +491,13 @@ impl LockTable {
     fn grant_waiting(&mut self, effects: &mut Vec<Effect>) {
         let mut next = self.waiting.first_key_value().map(|(at, _)| *at);
         while let Some(at @ (age, request)) = next {
-            let free = self.waiting.get(&at).filter(|waiting| {
-                let Waiting { owner, range, mode } = waiting;
-                self.holders(*owner, range, *mode).is_empty()
-                    && self.older(*owner, age, range, *mode).is_none()
+            let free = self.waiting.get(&at).filter(|Waiting { owner, claim }| {
+                self.holders(*owner, claim).is_empty() && self.older(*owner, age, claim).is_none()
             });
             if free.is_some()
-                && let Some(Waiting { owner, range, mode }) = self.waiting.remove(&at)
+                && let Some(Waiting { owner, claim }) = self.waiting.remove(&at)
             {
-                self.grant(owner, age, range, mode);
+                self.grant(owner, age, claim);
                 effects.push(Effect::Granted(request));
             }
             let after = (std::ops::Bound::Excluded(at), std::ops::Bound::Unbounded);

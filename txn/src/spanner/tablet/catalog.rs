@@ -13,7 +13,8 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 use super::handle::Tablet;
 use super::reads;
 use crate::api::{
-    CatalogVersion, Grant, LockEpoch, Mode, ReadAt, Result, TabletRead, TxnError, TxnId, TxnLock,
+    CatalogVersion, Grant, LockEpoch, LockMode, ReadAt, Result, TabletRead, TxnError, TxnId,
+    TxnLock,
 };
 use crate::gateway::Node;
 use crate::gateway::rpc::{Effect, ask};
@@ -45,8 +46,13 @@ fn version_in(read: &TabletRead) -> Result<CatalogVersion> {
 
 async fn catalog_version(tablet: &Tablet) -> Result<CatalogVersion> {
     version_in(
-        &reads::snapshot(tablet, ReadAt::strong(tablet.context.clock.now()), &version_row())
-            .await?,
+        &reads::snapshot(
+            tablet,
+            ReadAt::strong(tablet.context.clock.now()),
+            &[version_row()],
+            None,
+        )
+        .await?,
     )
 }
 
@@ -108,19 +114,19 @@ pub(crate) async fn lock_version(
     node: &Node,
     mut lock: TxnLock,
     writes: Vec<KeyRange>,
-    may_wound: bool,
+    may_queue: bool,
 ) -> Result<(Grant, CatalogVersion)> {
     let (env, wait) = (&tablet.context.env, lock.wait);
     let (leader, asked) = (tablet.leader().await?, env.moment());
     let _span = Span::of(Cause::Lock);
     let locked = async {
         if !writes.is_empty() {
-            let exclusive = TxnLock { mode: Mode::Exclusive, ..lock };
+            let exclusive = TxnLock { mode: LockMode::EXCLUSIVE, ..lock };
             lock.held = reads::locked(tablet, exclusive, writes).await?.hold;
         }
-        // Under wound-wait, a waiting request aborts younger lock holders. If `may_wound` is false,
+        // Under wound-wait, a waiting request aborts younger lock holders. If `may_queue` is false,
         // avoid that by polling with requests that do not wait.
-        lock.wait = if may_wound { wait } else { Duration::ZERO };
+        lock.wait = if may_queue { wait } else { Duration::ZERO };
         let read = loop {
             match reads::locked(tablet, lock, vec![version_row()]).await {
                 Err(TxnError::Locked) => env.sleep(RETRY).await,
@@ -129,7 +135,7 @@ pub(crate) async fn lock_version(
         };
         let (version, lock_wait) = (version_in(&read)?, env.moment().since(asked));
         let used = match (lock.mode, read.hold) {
-            (Mode::Exclusive, Some(hold)) if !mutants::is("catalog-leases-ignored") => {
+            (LockMode::EXCLUSIVE, Some(hold)) if !mutants::is("catalog-leases-ignored") => {
                 end_catalog_leases(node, &leader, (lock.meta.id, hold)).await?
             }
             _ => Timestamp::MIN,

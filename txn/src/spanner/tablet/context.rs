@@ -10,7 +10,8 @@ use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
 use tokio::sync::{oneshot, watch};
 
 use super::machine::TabletMachine;
-use crate::api::{CommitProtocol, Result, TxnError};
+use crate::api::{CommitProtocol, LockPolicy, Result, TxnError};
+use crate::gateway::deadlock::registry::WaitRegistry;
 use crate::gateway::{Node, rpc};
 use crate::spanner::timestamp_policy;
 use crate::tablets::autosplit::load::Meter;
@@ -24,6 +25,8 @@ pub(crate) struct TabletContext {
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
     pub(crate) uncertainty: Arc<Uncertainty>,
+    pub(crate) lock_policy: LockPolicy,
+    pub(crate) waits: Arc<WaitRegistry>,
     pub(crate) data: DataStore,
     pub(crate) replica: Replica,
     pub(crate) machine: Arc<TabletMachine>,
@@ -43,6 +46,8 @@ impl TabletContext {
             env: Arc::clone(node.env()),
             clock: Arc::clone(node.clock()),
             uncertainty: Arc::clone(node.uncertainty()),
+            lock_policy: node.concurrency().lock_policy,
+            waits: Arc::clone(&node.waits),
             data: node.storage.data.clone(),
             replica,
             machine,

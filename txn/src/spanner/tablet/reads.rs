@@ -10,18 +10,27 @@
 //! | [`closed`], in the past | any replica | a [closed timestamp](crate::spanner::safe_time) |
 //! | [`leased`], of a global table | any replica | a [read lease](crate::spanner::leader::read_leases) |
 
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use meridian_replication::Generation;
 use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, MAX_EPSILON, Timestamp, mutants, wait_until_after};
 
 use super::context::TabletContext;
 use super::handle::Tablet;
-use crate::api::{LeasedRead, ReadAt, Result, SOON, TabletRead, TxnError, TxnLock};
+use crate::api::{
+    LeasedRead, ReadAt, Result, SOON, TabletRead, TxnError, TxnId, TxnLock, TxnMeta, hull,
+};
 use crate::failpoints;
+use crate::gateway::deadlock::registry::Blockers;
+use crate::gateway::deadlock::search::{Party, Resource};
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::locks::wait_policy;
+use crate::spanner::locks::Claim;
 use crate::spanner::safe_time::Closed;
 use crate::spanner::timestamps::TabletTimestamps;
 use crate::waits::{Cause, Span};
@@ -37,31 +46,38 @@ pub(crate) async fn locked(
     ranges: Vec<KeyRange>,
 ) -> Result<TabletRead> {
     let TabletContext { env, machine, .. } = &*tablet.context;
-    let TxnLock { meta, mode, held, wait, .. } = request;
+    let TxnLock { meta, mode, savepoint, held, wait, .. } = request;
     let (leader, _admitted) = tablet.admit(meta).await?;
     // Wait until the previous leader's last writes are visible. They may still be in commit wait,
     // but their locks were lost in the leader change, so locking would not wait for them.
     let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
-    let wanted = ranges.iter().map(|range| (range.clone(), mode)).collect();
+    let wanted =
+        ranges.iter().map(|range| Claim { range: range.clone(), mode, savepoint }).collect();
     let began = env.moment();
     let acquire = leader.acquire(meta, held, wanted, wait_policy(wait));
     let hold = Some(leader.locks.with_timeout(wait, acquire).await?);
     let lock_wait = env.moment().since(began);
     // Read at the high-water mark to see the latest rows: no commit in this tablet is above it.
     let at = leader.timestamps.allocator().high_water_mark();
+    if request.is_restorable {
+        leader.term.reserve(at).await?;
+    }
     let snapshot = leader.view(&ranges)?;
     // Check again, because the tablet may have been split during the wait.
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
     Ok(TabletRead { at, hold, lock_wait, snapshot })
 }
 
-/// Opens a view of `range` at the leader, without locks (Spanner, sections 4.1.3 and 4.2.2).
+/// Opens a view of `ranges` at the leader, without locks (Spanner, sections 4.1.3 and 4.2.2).
+/// `reader` is the reading transaction, if it holds locks.
 pub(crate) async fn snapshot(
     tablet: &Tablet,
     wanted: ReadAt,
-    range: &KeyRange,
+    ranges: &[KeyRange],
+    reader: Option<TxnMeta>,
 ) -> Result<TabletRead> {
+    let range = &hull(ranges);
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     context.machine.check(range)?;
     context.meter.count(|| range.clone());
@@ -77,16 +93,12 @@ pub(crate) async fn snapshot(
     if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
         return Err(TxnError::in_the_future());
     }
-    let at = choose_read_timestamp(&leader, wanted, range).await?;
+    let at = choose_read_timestamp(&leader, wanted, ranges).await?;
     // Check that the leader lease covers the present and the read timestamp. If so, no later leader
     // has written yet, and none will write at or below that timestamp.
     leader.term.reserve(at.max(promised)).await?;
-    // Safe time: every write that may commit at or below `at` must be visible or aborted.
-    let is_safe = |allocator: &TabletTimestamps| {
-        !allocator.must_wait(at) && leader.participant().blockers(range, at).is_empty()
-    };
-    leader.timestamps.wait_until(is_safe).await?;
-    let snapshot = leader.view(std::slice::from_ref(range))?;
+    await_safe_time(&leader, ranges, at, reader).await?;
+    let snapshot = leader.view(ranges)?;
     context.env.reach(failpoints::READS).await;
     // Check again, because part of the range may have been split off meanwhile. The new tablet
     // would not know of this read, and could write below its timestamp.
@@ -101,12 +113,45 @@ pub(crate) async fn snapshot(
     Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
 }
 
+fn pending_writers(leader: &Leader, ranges: &[KeyRange], at: Timestamp) -> BTreeSet<TxnId> {
+    ranges.iter().flat_map(|range| leader.pending_writers(range, at)).collect()
+}
+
+/// Waits until every write to `ranges` that may commit at or below `at` is visible or aborted.
+async fn await_safe_time(
+    leader: &Arc<Leader>,
+    ranges: &[KeyRange],
+    at: Timestamp,
+    reader: Option<TxnMeta>,
+) -> Result<()> {
+    let is_safe = |allocator: &TabletTimestamps| {
+        !leader.timestamps.has_unlisted(allocator, at)
+            && pending_writers(leader, ranges, at).is_empty()
+    };
+    if is_safe(&leader.timestamps.allocator()) {
+        return Ok(());
+    }
+    let safe = pin!(leader.timestamps.wait_until(is_safe));
+    let Some(TxnMeta { id, age }) = reader else { return safe.await };
+    let TabletContext { id: tablet, env, waits, .. } = &*leader.context;
+    let (leader, ranges) = (Arc::clone(leader), ranges.to_vec());
+    let writers = move || {
+        Blockers::holders(pending_writers(&leader, &ranges, at).into_iter().map(Party::Txn))
+    };
+    let waiting =
+        waits.register((Party::Txn(id), age), Resource::Commit(*tablet), env.moment(), writers);
+    match select(safe, pin!(waiting.deadlock())).await {
+        Either::Left((safe, _)) => safe,
+        Either::Right((deadlock, _)) => Err(deadlock.into_error()),
+    }
+}
+
 /// Chooses the timestamp of a read, and raises the high-water mark so that later writes get higher
 /// ones.
 async fn choose_read_timestamp(
     leader: &Leader,
     wanted: ReadAt,
-    range: &KeyRange,
+    ranges: &[KeyRange],
 ) -> Result<Timestamp> {
     let promise = |at| {
         let mut allocator = leader.timestamps.allocator();
@@ -122,15 +167,15 @@ async fn choose_read_timestamp(
         }
         ReadAt::Unconfirmed => Timestamp::MIN,
         // A write that the read misses must commit above `began`, the read's start time. Raising
-        // the high-water mark ensures that for future writes. Writes to `range` that are already in
+        // the high-water mark ensures that for future writes. Writes to `ranges` that are already in
         // progress may commit at or below `began`, so the read waits for them.
         ReadAt::Strong { min, began } => {
             let writers = {
                 let _allocator = promise(began);
-                leader.pending_writers(range, began)
+                pending_writers(leader, ranges, began)
             };
             if !writers.is_empty() {
-                let are_done = || writers.is_disjoint(&leader.pending_writers(range, began));
+                let are_done = || writers.is_disjoint(&pending_writers(leader, ranges, began));
                 leader.timestamps.wait_until(|_| are_done()).await?;
             }
             min

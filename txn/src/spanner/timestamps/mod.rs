@@ -164,6 +164,11 @@ impl TabletTimestamps {
         self.pending.first_key_value().is_some_and(|(first, _)| *first <= at)
     }
 
+    /// The timestamps of the pending writes at or below `at`.
+    pub(crate) fn pending_up_to(&self, at: Timestamp) -> impl Iterator<Item = Timestamp> {
+        self.pending.range(..=at).map(|(at, _)| *at)
+    }
+
     /// Returns the timestamp for a strong read: the lowest one that is at least `min` and includes
     /// all acknowledged writes. Later writes get higher timestamps.
     pub fn strong_read(&mut self, min: Timestamp) -> Timestamp {

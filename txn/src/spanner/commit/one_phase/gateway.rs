@@ -9,6 +9,7 @@ use meridian_truetime::Timestamp;
 
 use crate::api::{Committed, Mode, OnePhaseTxn, ReadSet, Result, TxnError, TxnLock, WriteRequest};
 use crate::gateway::transaction::Transaction;
+use crate::gateway::transaction::locking::ask_until_granted;
 use crate::spanner::catalog::commit::pin_catalog;
 use crate::spanner::catalog::holder::Pin;
 use crate::spanner::commit::rpc::request_commit;
@@ -51,11 +52,18 @@ pub(crate) async fn commit<'t>(
         }
         if !outcome.as_ref().is_err_and(|error| locking.goes_on(error)) {
             let mut committed = outcome?;
-            txn.waited(waited);
+            if !is_leased {
+                txn.waited(waited);
+            }
             committed.phases.locks += waited;
             return Ok(committed);
         }
         if is_leased {
+            // Wait without the lease, in requests that last long enough for deadlock detection.
+            txn.held.enlist(tablet);
+            let lock =
+                |lock| Request::LockWrites { tablet, lock, mutations: request.mutations.clone() };
+            Box::pin(ask_until_granted::<(), _, _>(txn, &locking, lock)).await?;
             pin = Some(Box::pin(pin_catalog(txn)).await?.ok_or(TxnError::Conflict)?);
             request.after = txn.seen();
         }

@@ -5,15 +5,16 @@ use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use crate::api::{
-    CommitProtocol, Committed, LockEpoch, Mode, OnePhaseTxn, Phases, Result, TxnError, TxnId,
-    WriteRequest,
+    CommitProtocol, Committed, Grant, LockEpoch, Mode, Mutation, OnePhaseTxn, Phases, Result,
+    TxnError, TxnId, TxnLock, WriteRequest,
 };
 use crate::failpoints;
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::two_phase::messages::Writes;
 use crate::spanner::leader::Leader;
-use crate::spanner::leader::locks::{wait_policy, write_locks};
+use crate::spanner::leader::locks::wait_policy;
 use crate::spanner::leader::term::{Proposal, check_entry_size};
+use crate::spanner::locks::Claim;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::handle::Tablet;
 use crate::spanner::timestamp_policy;
@@ -30,6 +31,20 @@ pub(crate) async fn commit(
     tablet.context.run_detached(lock_and_write(tablet.clone(), request, max_timestamp)).await
 }
 
+/// Takes the locks for a later [`commit`] of these mutations.
+pub(crate) async fn lock_writes(
+    tablet: &Tablet,
+    lock: TxnLock,
+    mutations: &[Mutation],
+) -> Result<(Grant, ())> {
+    let (TxnLock { meta, held, wait, .. }, env) = (lock, &tablet.context.env);
+    let ((leader, _admitted), began) = (tablet.admit(meta).await?, env.moment());
+    let acquire =
+        leader.acquire(meta, held, leader.write_claims(meta, mutations)?, wait_policy(wait));
+    let epoch = leader.locks.with_timeout(wait, acquire).await?;
+    Ok(((Timestamp::MIN, Some(epoch), env.moment().since(began)), ()))
+}
+
 async fn lock_and_write(
     tablet: Tablet,
     request: WriteRequest,
@@ -43,8 +58,9 @@ async fn lock_and_write(
     let (leader, _admitted) = tablet.admit(meta).await?;
     tablet.meter().count(|| request.span());
     let keys = request.reads.keys.iter().map(|(key, _)| KeyRange::point(key.clone()));
-    let shared = keys.chain(request.reads.ranges.iter().cloned()).map(|it| (it, Mode::Shared));
-    let exclusive = write_locks(&request.mutations).into_iter().map(|it| (it, Mode::Exclusive));
+    let shared =
+        keys.chain(request.reads.ranges.iter().cloned()).map(|it| Claim::new(it, Mode::Shared));
+    let exclusive = leader.write_claims(meta, &request.mutations)?;
     let admitted = env.moment();
     let acquire = leader.acquire(meta, held, shared.chain(exclusive).collect(), wait_policy(wait));
     let outcome = match leader.locks.with_timeout(wait, acquire).await {
@@ -76,7 +92,7 @@ async fn write(
     // older transactions from wounding this one.
     let _latch = leader.split_latch.share().await;
     if !leader.locks.pin(txn, epoch) {
-        return Err(TxnError::Conflict);
+        return Err(leader.locks.loss(txn));
     }
     let writes = Writes::of(&request.mutations, None, false);
     env.reach(failpoints::WRITES).await;

@@ -9,7 +9,7 @@
 //!   own locks ──┘    a refusal, the expiry, a wound or a possible deadlock ──▶ Abort
 //! ```
 //!
-//! # Deadlocks through committing transactions
+//! # Deadlocks under wound-wait
 //!
 //! A committing transaction *pins* its locks in each tablet, after which wound-wait cannot wound it
 //! there. It may still wait for a lock in another tablet, so deadlocks are possible. In every such
@@ -27,7 +27,7 @@ use meridian_truetime::{Moment, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::messages::{Ballot, Decided, Interval, Vote};
-use crate::api::{TxnError, TxnId};
+use crate::api::{ConflictCause, TxnError, TxnId};
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::waits::Served;
 
@@ -155,7 +155,9 @@ impl Voting {
         let effect = match refusal {
             Some(refusal) => Effect::Abort(txn, refusal),
             None if all => Effect::Commit(txn, agreed),
-            None if self.is_wounded || may_deadlock => Effect::Abort(txn, TxnError::Conflict),
+            None if self.is_wounded || may_deadlock => {
+                Effect::Abort(txn, ConflictCause::Wound.into_error())
+            }
             None => return None,
         };
         request.is_decided = true;

@@ -14,7 +14,7 @@ use super::coordinator::REQUEST_LIFETIME;
 use super::messages::{Anchor, Commit, Decided, Interval, Part, Prepared, TxnStatus, Vote};
 use super::participant::InDoubt;
 use super::{log, resolve};
-use crate::api::{Committed, Phases, Result, TxnError, TxnId};
+use crate::api::{Committed, ConflictCause, Phases, Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -192,7 +192,7 @@ impl<'a> Attempt<'a> {
         };
         let latch = leader.split_latch.share().await;
         if !leader.locks.pin(part.txn.id, epoch) {
-            return Err(TxnError::Conflict);
+            return Err(leader.locks.loss(part.txn.id));
         }
         leader.coordinator.step(|it| it.on_locked(part.txn.id));
         let (locked, lacks_votes) = (env.moment(), votes.is_empty());
@@ -286,6 +286,7 @@ fn abort_reason(error: TxnError) -> TxnError {
         | TxnError::SchemaChanged { .. }
         | TxnError::TooLarge { .. }
         | TxnError::Internal(_) => error,
+        _ if ConflictCause::of(&error).is_some() => error,
         _ => TxnError::Conflict,
     }
 }

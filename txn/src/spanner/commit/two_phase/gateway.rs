@@ -9,12 +9,13 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::coordinator::RETENTION;
 use super::messages::{Anchor, Commit, Part, Prepare, TxnStatus};
-use crate::api::{CommitPath, Committed, Result, TxnError};
+use crate::api::{CommitPath, Committed, LockMode, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::retry::MAX_BACKOFF;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
+use crate::gateway::transaction::state::Wait;
 use crate::spanner::catalog::Window;
 use crate::spanner::commit::rpc;
 use crate::spanner::requests::Request;
@@ -34,6 +35,8 @@ pub(crate) async fn commit(
     let node = &txn.node;
     node.env().reach(failpoints::COMMITS).await;
     let expires = node.clock().now().latest.plus(EXPIRY + node.uncertainty().allowance());
+    let in_flight = |part: &Part| txn.lock_request(part.tablet, LockMode::EXCLUSIVE, Wait::Forever);
+    let _in_flight: Vec<_> = parts.iter().map(in_flight).collect();
     let Some((part, anchor)) = take_coordinator(node, &mut parts) else {
         return Err(TxnError::Internal("a two-phase commit has no writes".to_owned()));
     };

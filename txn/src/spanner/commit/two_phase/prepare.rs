@@ -8,7 +8,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use super::messages::{Ballot, Interval, Part, Prepare, Prepared};
 use super::participant::{InDoubt, PrepareStatus};
-use crate::api::{Result, TxnError};
+use crate::api::Result;
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -82,7 +82,7 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
     let Part { txn, held, schema, mutations, staged, alters, large, .. } = part;
     let has_writes = !writes.is_empty();
     if !leader.locks.pin(txn.id, epoch) && (has_writes || !mutants::is("read-locks-unconfirmed")) {
-        return Err(TxnError::Conflict);
+        return Err(leader.locks.loss(txn.id));
     }
 
     // 2. Decide what to log. For a large transaction, log all locks if they fit. A new leader can
