@@ -73,6 +73,12 @@ pub(crate) fn txn_cause(error: &DataFusionError) -> Option<&TxnError> {
     }
 }
 
+/// The error of NOWAIT.
+pub(crate) fn row_is_locked(table: &str) -> SqlError {
+    let message = format!("could not obtain lock on row in relation \"{table}\"");
+    SqlError::new(SqlState::LOCK_NOT_AVAILABLE, message)
+}
+
 /// PostgreSQL's error for one of the tablets'.
 pub(crate) fn txn_error(error: &TxnError) -> SqlError {
     match error {

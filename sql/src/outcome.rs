@@ -7,6 +7,7 @@ use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::record_batch::RecordBatch;
 use futures::StreamExt;
+use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use meridian_sql_types::{ColumnDescription, SqlError};
 
@@ -93,4 +94,18 @@ pub(crate) fn result_rows(
         .map_err(|e| sql_error(&e.into()))?;
     let batches = futures::stream::iter([Ok(batch)]).boxed();
     Ok(Outcome::Rows { columns: columns.into(), batches, tag, counted })
+}
+
+impl Outcome {
+    /// Converts the errors that come from its rows.
+    pub(crate) fn map_errors(
+        mut self,
+        convert: impl Fn(SqlError) -> SqlError + Send + 'static,
+    ) -> Self {
+        if let Self::Rows { batches, .. } | Self::CopyOut { batches, .. } = &mut self {
+            let rows = std::mem::replace(batches, futures::stream::empty().boxed());
+            *batches = rows.map_err(convert).boxed();
+        }
+        self
+    }
 }

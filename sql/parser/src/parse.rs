@@ -9,8 +9,8 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_types::SqlError;
 
 use crate::grammar::{
-    Grammar, bare_trim, cast_frame_offsets, conflict_target, frame_exclusion, overriding,
-    plain_quantified_operators, plain_table, split_signs, substring_similar,
+    Grammar, bare_trim, cast_frame_offsets, conflict_target, frame_exclusion, lock_clause,
+    overriding, plain_quantified_operators, plain_table, split_signs, substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
 use crate::normalize;
@@ -145,6 +145,7 @@ fn parse_piece(
     plain_quantified_operators(&mut read);
     substring_similar(&mut read);
     conflict_target::fold_targets(&mut read);
+    lock_clause::normalize(&mut read);
     let excludes_rows = frame_exclusion::record(&mut read);
     let clauses = overriding::take(&mut read);
     let (mut kind, steps) = with_parser(read, |parser| {

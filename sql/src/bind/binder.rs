@@ -3,6 +3,7 @@
 //! If the types of some parameters are unknown, a first pass over the same code infers them, and its
 //! result is discarded.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::FieldRef;
@@ -21,7 +22,7 @@ use super::table::{BoundTable, RowRules};
 use super::target::Target;
 use super::unbound::{Unbound, Verb};
 use super::update::assigned;
-use super::{Action, Bound, BoundKind, BoundQuery, BoundWrite, Effects};
+use super::{Action, Bound, BoundKind, BoundWrite, Effects};
 use crate::error_mapping::sql_error;
 use crate::exec::rows::nullable;
 use crate::expr::Routine;
@@ -35,6 +36,8 @@ pub(super) struct Binder<'b> {
     /// Present in the pass that infers types.
     inference: Option<Inference>,
     effects: Effects,
+    /// The slots of supplied rows that its queries read.
+    pub(super) slots_read: BTreeSet<usize>,
 }
 
 /// The source and the action of a write.
@@ -42,7 +45,7 @@ pub(super) type Body = (Option<Source>, Action);
 
 impl<'b> Binder<'b> {
     pub(super) fn new(types: &'b [ParameterType]) -> Self {
-        Self { types, inference: None, effects: Effects::default() }
+        Self { types, inference: None, effects: Effects::default(), slots_read: BTreeSet::new() }
     }
 
     /// The types of a statement's parameters. One that nothing determines is `text`.
@@ -69,17 +72,15 @@ impl<'b> Binder<'b> {
         Ok(Bound { parts, main, effects: self.effects })
     }
 
-    /// Binds a query or a write whose WITH only reads.
-    pub(super) fn part(
+    /// Binds a query or a write whose WITH and subqueries neither write nor lock rows.
+    pub(super) fn kind(
         &mut self,
         scope: &Scope,
         part: &Unbound<'_>,
     ) -> Result<BoundKind, SqlError> {
         if let Verb::Query(query) = part.verb {
             let query = ast::Query { with: part.with.cloned(), ..query.clone() };
-            let locking = Locking::bind(self, scope, &query)?;
-            let source = self.source(&locking.scope(scope), &query)?;
-            return Ok(BoundKind::Query(Box::new(BoundQuery { source, locking })));
+            return Ok(BoundKind::Query(Box::new(self.source(scope, &query)?)));
         }
         let clauses = &part.clauses()?;
         let scope = &part.authorized(scope.clone(), clauses)?;
@@ -143,12 +144,24 @@ impl<'b> Binder<'b> {
     }
 
     pub(super) fn source(&mut self, scope: &Scope, query: &ast::Query) -> Result<Source, SqlError> {
+        self.locking_source(scope, query, Locking::of_clauses(scope, query)?)
+    }
+
+    pub(super) fn locking_source(
+        &mut self,
+        scope: &Scope,
+        query: &ast::Query,
+        locking: Locking,
+    ) -> Result<Source, SqlError> {
         if let Some(inference) = &mut self.inference {
             let plan = scope.plan_query(rewritten(query)?, &inference.fields())?;
             inference.learn(&plan)?;
             return Ok(Source::provisional(plan));
         }
-        let source = Source::new(scope, query, &self.fields())?;
+        let fields = self.fields();
+        let mut source = Source::new(scope, query, &fields)?;
+        source.locking = locking.planned(scope, query, &fields);
+        self.slots_read.extend(&source.slots);
         self.effects.plans += 1;
         self.effects.scans += source.scans;
         self.effects.holds_session |= source.holds_session;

@@ -1,207 +1,151 @@
-//! SELECT ... FOR UPDATE and FOR SHARE.
+//! Binds the row locks of a query: its FOR clauses, or the target of an UPDATE or DELETE.
 
-use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::time::Duration;
 
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{TableInfo, ViewInfo};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::grammar::lock_clause::{self, name};
 use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::{Mode, Wait};
+use meridian_txn::{RowLock, Wait};
 
-use super::binder::Binder;
-use super::source::Source;
+use super::row_locks::RowLocks;
 use crate::error_mapping::sql_error;
 use crate::exec::scan::Modes;
 use crate::plan::Scope;
-use crate::rewrite::rewritten;
+use crate::plan::row_marks::{Clause, IfLocked, Targets};
 
-/// The locks that a query takes on what it reads.
+/// The row locks that a query takes.
 #[derive(Debug, Default)]
 pub(crate) struct Locking {
-    /// `FOR UPDATE` or `FOR SHARE`, if the query has such a clause.
+    /// The keywords of its first FOR clause.
     pub(crate) clause: Option<&'static str>,
+    /// For scans that lock all that they read.
     pub(crate) modes: Modes,
     is_nowait: bool,
-    pub(crate) skips: Option<SkipLocked>,
-}
-
-/// What SKIP LOCKED needs to choose its rows.
-#[derive(Debug)]
-pub(crate) struct SkipLocked {
-    pub(crate) tables: Vec<Skipping>,
-    /// The query without its limit, and with the keys of those tables behind its columns.
-    pub(crate) candidates: Source,
-    /// The query before the optimizer hides its limit in other nodes.
-    pub(crate) unoptimized: LogicalPlan,
-}
-
-/// A table whose locked rows are skipped.
-#[derive(Clone, Debug)]
-pub(crate) struct Skipping {
-    pub(crate) table: Arc<TableInfo>,
-    /// The name that it goes by in the query.
-    pub(crate) alias: String,
-    pub(crate) mode: Mode,
+    skips: bool,
+    targets: Option<Targets>,
+    /// An error here concerns only the executions that need these plans.
+    by_row: Option<Result<Box<RowLocks>, SqlError>>,
 }
 
 impl Locking {
-    /// Binds a query's own FOR clauses. Planning refuses those of its subqueries.
-    pub(super) fn bind(
-        binder: &mut Binder<'_>,
-        scope: &Scope,
-        query: &ast::Query,
-    ) -> Result<Self, SqlError> {
-        let (mut locking, tables) = Self::of_clauses(scope, query)?;
-        if !tables.is_empty() {
-            let scope = without_indexes(scope);
-            let unoptimized = scope.plan_query(rewritten(query)?, &binder.fields())?;
-            let scope =
-                tables.iter().fold(scope, |scope, of| scope.with_key(&of.table).into_owned());
-            let candidates = binder.source(&scope, &with_keys(query, &tables)?)?;
-            locking.skips = Some(SkipLocked { tables, candidates, unoptimized });
-        }
-        Ok(locking)
+    pub(super) fn of_target(table: &TableInfo, mode: RowLock) -> Self {
+        let mut locking = Self { targets: Some(Targets::First(mode)), ..Self::default() };
+        locking.modes.set(table.id, mode);
+        locking
     }
 
-    /// Also returns the tables whose locked rows are skipped.
-    fn of_clauses(scope: &Scope, query: &ast::Query) -> Result<(Self, Vec<Skipping>), SqlError> {
-        let (clauses, mut skipping) = (&query.locks, Vec::new());
-        let mut this = Self { clause: clauses.first().map(name), ..Self::default() };
-        let Some(first) = clauses.first() else { return Ok((this, skipping)) };
-        let ast::SetExpr::Select(select) = query.body.as_ref() else {
-            let what = if matches!(*query.body, ast::SetExpr::Values(_)) {
-                "VALUES"
-            } else {
-                "UNION/INTERSECT/EXCEPT"
-            };
-            return Err(not_allowed(first, what));
-        };
-        refuse(first, select)?;
-        if let Some(what) = computed(scope, select) {
-            return Err(not_allowed(first, what));
-        }
-        let mut tables = Vec::new();
+    /// Checks a query's own FOR clauses, and finds their tables.
+    pub(super) fn of_clauses(scope: &Scope, query: &ast::Query) -> Result<Self, SqlError> {
+        let Some(first) = query.locks.first() else { return Ok(Self::default()) };
+        let select = lockable(scope, first, &query.body)?;
+        let mut this = Self { clause: Some(name(first)), ..Self::default() };
+        let (mut tables, mut targets) = (Vec::new(), BTreeMap::new());
         for from in &select.from {
             named(&from.relation, &mut tables);
             from.joins.iter().for_each(|join| named(&join.relation, &mut tables));
         }
-        for clause in clauses {
-            let mode = match clause.lock_type {
-                ast::LockType::Update => Mode::Update,
-                ast::LockType::Share => Mode::Shared,
-            };
-            this.is_nowait |= clause.nonblock == Some(ast::NonBlock::Nowait);
-            let skips = clause.nonblock == Some(ast::NonBlock::SkipLocked);
-            if skips && clauses.len() != 1 {
-                let message = "SKIP LOCKED beside another FOR clause is not supported";
-                return Err(SqlError::unsupported(message));
-            }
-            let of = clause.of.as_ref().map(ToString::to_string);
-            let of = of.map(|of| of.trim_matches('"').to_lowercase());
-            let mut met = false;
-            for (alias, table) in &tables {
-                if of.as_ref().is_some_and(|of| of != alias) {
-                    continue;
-                }
-                met = true;
-                if skips && !always_met(select).contains(alias) {
-                    let message = format!("SKIP LOCKED of \"{alias}\" is not supported");
-                    return Err(SqlError::unsupported(message)
-                        .detail("Every row of the result must have a row of the table itself."));
-                }
-                let reference = object_name_to_table_reference((*table).clone(), true);
-                let reference = reference.map_err(|e| sql_error(&e))?;
-                if let Some(table) = scope.table_named(&reference) {
-                    scope.require(table.id, "w")?;
-                    this.modes.set(table.id, mode);
-                    let alias = alias.clone();
-                    skipping.extend(skips.then_some(Skipping { table, alias, mode }));
-                } else if let Some(view) = scope.view_named(&reference) {
-                    if skips {
-                        return Err(SqlError::unsupported(
-                            "SKIP LOCKED of a view is not supported",
-                        ));
-                    }
-                    scope.require_written(view.id, "w")?;
-                    lock_view(&mut this.modes, scope, clause, (&view, mode))?;
-                }
-            }
-            if let (Some(of), false) = (of, met) {
+        let with_names = query.with.iter().flat_map(|with| &with.cte_tables);
+        let with_names: Vec<_> = with_names.map(|it| fold(&it.alias.name)).collect();
+        for clause in &query.locks {
+            let (mode, if_locked) = meaning(clause);
+            this.is_nowait |= if_locked == IfLocked::Fail;
+            this.skips |= if_locked == IfLocked::Skip;
+            let of = lock_clause::table(clause).into_iter().map(fold).collect::<Vec<_>>().join(".");
+            let mut chosen =
+                tables.iter().filter(|(alias, _)| of.is_empty() || *alias == of).peekable();
+            if chosen.peek().is_none() && !of.is_empty() {
                 let message = format!(
                     "relation \"{of}\" in {} clause not found in FROM clause",
                     name(clause)
                 );
                 return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
             }
+            for (alias, table) in chosen {
+                let reference = object_name_to_table_reference((*table).clone(), true);
+                let reference = reference.map_err(|e| sql_error(&e))?;
+                if reference.schema().is_none()
+                    && with_names.iter().any(|it| it == reference.table())
+                {
+                    continue;
+                }
+                if let Some(table) = scope.table_named(&reference) {
+                    scope.require(table.id, "w")?;
+                    this.modes.set(table.id, mode);
+                } else if let Some(view) = scope.view_named(&reference) {
+                    scope.require_written(view.id, "w")?;
+                    lock_view(&mut this.modes, scope, clause, (&view, mode))?;
+                } else {
+                    continue;
+                }
+                let both = targets.entry(alias.clone()).or_insert((mode, if_locked));
+                *both = (both.0.max(mode), both.1.max(if_locked));
+            }
         }
-        Ok((this, skipping))
+        this.targets = (!targets.is_empty()).then_some(Targets::Named(targets));
+        Ok(this)
+    }
+
+    /// Adds the plans for locking row by row, if any execution may need them.
+    pub(super) fn planned(
+        self,
+        scope: &Scope,
+        query: &ast::Query,
+        fields: &[Option<FieldRef>],
+    ) -> Self {
+        let targets =
+            self.targets.as_ref().filter(|_| self.skips || scope.resources.has_weak_isolation());
+        let bind = |targets| RowLocks::bind(scope, query, fields, targets);
+        Self { by_row: targets.map(|it| bind(it).map(Box::new).map_err(|error| error.sql)), ..self }
+    }
+
+    /// The plans for locking row by row, which a statement does if it reads a snapshot or skips locked
+    /// rows.
+    pub(crate) fn by_row(&self, has_snapshot: bool) -> Result<Option<&RowLocks>, SqlError> {
+        let plans = self.by_row.as_ref().filter(|_| has_snapshot || self.skips);
+        plans.map(|it| it.as_deref().map_err(Clone::clone)).transpose()
     }
 
     /// How long its scans wait for locks, if the session waits so long.
     pub(crate) fn wait(&self, session: Wait) -> Wait {
         if self.is_nowait { Wait::For(Duration::ZERO) } else { session }
     }
-
-    /// The scope in which its query is planned and run.
-    pub(crate) fn scope<'s>(&self, scope: &'s Scope) -> Cow<'s, Scope> {
-        if self.skips.is_some() { Cow::Owned(without_indexes(scope)) } else { Cow::Borrowed(scope) }
-    }
 }
 
-/// An index would be locked entry by entry, and SKIP LOCKED would wait for those of others.
-fn without_indexes(scope: &Scope) -> Scope {
-    scope.clone().reading_as_of(Timestamp::MIN)
-}
-
-/// The query with the columns of the tables' keys behind its own, and no limit.
-fn with_keys(query: &ast::Query, skipping: &[Skipping]) -> Result<ast::Query, SqlError> {
-    let mut query = query.clone();
-    query.limit_clause = None;
-    query.fetch = None;
-    let ast::SetExpr::Select(select) = query.body.as_mut() else {
-        return Err(SqlError::internal("rows of something else are locked"));
+fn meaning(clause: &ast::LockClause) -> Clause {
+    let mode = match (clause.lock_type, lock_clause::is_weaker(clause)) {
+        (ast::LockType::Update, false) => RowLock::Update,
+        (ast::LockType::Update, true) => RowLock::NoKeyUpdate,
+        (ast::LockType::Share, false) => RowLock::Share,
+        (ast::LockType::Share, true) => RowLock::KeyShare,
     };
-    let columns = skipping.iter().flat_map(|of| of.table.key_columns().map(|c| (&of.alias, c)));
-    for (place, (alias, column)) in columns.enumerate() {
-        let name = [alias, &column.name].map(|name| ast::Ident::with_quote('"', name));
-        select.projection.push(ast::SelectItem::ExprWithAlias {
-            expr: ast::Expr::CompoundIdentifier(name.into()),
-            alias: ast::Ident::with_quote('"', format!("?key{place}")),
-        });
-    }
-    Ok(query)
+    let if_locked = match clause.nonblock {
+        None => IfLocked::Wait,
+        Some(ast::NonBlock::SkipLocked) => IfLocked::Skip,
+        Some(ast::NonBlock::Nowait) => IfLocked::Fail,
+    };
+    (mode, if_locked)
 }
 
-/// The tables of which every row of the result has a row, by the names that they go by.
-fn always_met(select: &ast::Select) -> Vec<String> {
-    let mut all = Vec::new();
-    for from in &select.from {
-        let mut met = Vec::new();
-        let mut meet = |factor| {
-            if matches!(factor, &ast::TableFactor::Table { .. }) {
-                named(factor, &mut met);
-            }
-        };
-        meet(&from.relation);
-        for join in &from.joins {
-            match join.join_operator {
-                ast::JoinOperator::Join(_)
-                | ast::JoinOperator::Inner(_)
-                | ast::JoinOperator::CrossJoin(_) => meet(&join.relation),
-                ast::JoinOperator::Left(_) | ast::JoinOperator::LeftOuter(_) => {}
-                _ => return Vec::new(),
-            }
-        }
-        all.extend(met.into_iter().map(|(name, _)| name));
-    }
-    all
+/// The SELECT of a query whose rows are rows of its tables.
+fn lockable<'q>(
+    scope: &Scope,
+    clause: &ast::LockClause,
+    body: &'q ast::SetExpr,
+) -> Result<&'q ast::Select, SqlError> {
+    let select = match body {
+        ast::SetExpr::Select(select) => select,
+        ast::SetExpr::Values(_) => return Err(not_allowed(clause, "VALUES")),
+        _ => return Err(not_allowed(clause, "UNION/INTERSECT/EXCEPT")),
+    };
+    refuse(clause, select)?;
+    computed(scope, select).map_or(Ok(select), |what| Err(not_allowed(clause, what)))
 }
 
 /// Locks the rows of all tables that a view reads.
@@ -209,15 +153,9 @@ fn lock_view(
     modes: &mut Modes,
     scope: &Scope,
     clause: &ast::LockClause,
-    (view, mode): (&ViewInfo, Mode),
+    (view, mode): (&ViewInfo, RowLock),
 ) -> Result<(), SqlError> {
-    let ast::SetExpr::Select(select) = *scope.snapshot.query(&view.query)?.body else {
-        return Err(not_allowed(clause, "UNION/INTERSECT/EXCEPT"));
-    };
-    refuse(clause, &select)?;
-    if let Some(what) = computed(scope, &select) {
-        return Err(not_allowed(clause, what));
-    }
+    lockable(scope, clause, &scope.snapshot.query(&view.query)?.body)?;
     for source in &view.sources {
         match scope.snapshot.view_by_id(source.relation) {
             Some(view) => lock_view(modes, scope, clause, (view, mode))?,
@@ -225,13 +163,6 @@ fn lock_view(
         }
     }
     Ok(())
-}
-
-fn name(clause: &ast::LockClause) -> &'static str {
-    match clause.lock_type {
-        ast::LockType::Update => "FOR UPDATE",
-        ast::LockType::Share => "FOR SHARE",
-    }
 }
 
 fn not_allowed(clause: &ast::LockClause, what: &str) -> SqlError {

@@ -13,9 +13,11 @@ pub(crate) mod copy;
 pub(crate) mod defaults;
 mod insert;
 mod locking;
+mod locking_subqueries;
 mod operand;
 mod privileges;
 mod returning;
+mod row_locks;
 mod source;
 mod table;
 mod target;
@@ -23,8 +25,8 @@ mod unbound;
 mod update;
 mod with;
 
-pub(crate) use locking::{Locking, SkipLocked, Skipping};
 pub(crate) use operand::{Operand, is_literal};
+pub(crate) use row_locks::RowLocks;
 pub(crate) use source::{Shape, Shown, Source};
 pub(crate) use table::{BoundTable, Check, Reference, RowEntries, RowRules};
 pub(crate) use unbound::Unbound;
@@ -66,18 +68,14 @@ pub(crate) struct Part {
     pub(crate) kind: BoundKind,
     /// The slot in which later parts find its result. The main part has none.
     pub(crate) slot: Option<usize>,
+    /// Its subqueries that lock rows, which run before it, and the slots of their results.
+    pub(crate) subqueries: Vec<(usize, Source)>,
 }
 
 #[derive(Debug)]
 pub(crate) enum BoundKind {
-    Query(Box<BoundQuery>),
+    Query(Box<Source>),
     Write(Box<BoundWrite>),
-}
-
-#[derive(Debug)]
-pub(crate) struct BoundQuery {
-    pub(crate) source: Source,
-    pub(crate) locking: Locking,
 }
 
 /// A write to one table.
@@ -154,8 +152,13 @@ impl Bound {
         &self.parts[self.main].kind
     }
 
+    /// See [`Part::subqueries`].
+    pub(crate) fn subqueries(&self) -> &[(usize, Source)] {
+        &self.parts[self.main].subqueries
+    }
+
     /// The query of a statement that writes nothing.
-    pub(crate) fn query(&self) -> Result<&BoundQuery, SqlError> {
+    pub(crate) fn query(&self) -> Result<&Source, SqlError> {
         match self.main() {
             BoundKind::Query(query) if self.parts.len() == 1 => Ok(query),
             _ => Err(SqlError::unsupported("a statement that writes is not supported here")),
@@ -167,7 +170,7 @@ impl BoundKind {
     /// The query that computes its result, if it has one.
     pub(crate) fn result(&self) -> Option<&Source> {
         match self {
-            Self::Query(query) => Some(&query.source),
+            Self::Query(query) => Some(query),
             Self::Write(write) => write.returning.as_ref(),
         }
     }
@@ -175,7 +178,7 @@ impl BoundKind {
     /// The query that finds its rows, if it has one.
     pub(crate) fn source(&self) -> Option<&Source> {
         match self {
-            Self::Query(query) => Some(&query.source),
+            Self::Query(query) => Some(query),
             Self::Write(write) => write.source.as_ref(),
         }
     }

@@ -8,6 +8,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_types::{ColumnDescription, SqlError};
 
+use super::locking::Locking;
 use crate::exec::rows::nullable;
 use crate::exec::scan::tablet_provider;
 use crate::expr::Routine;
@@ -27,7 +28,9 @@ pub(crate) struct Source {
     pub(crate) routines: Vec<Routine>,
     /// How many scans it has, apart from those of supplied rows.
     pub(crate) scans: usize,
-    pub(crate) reads_supplies: bool,
+    /// The slots of the supplied rows that it reads.
+    pub(crate) slots: Vec<usize>,
+    pub(crate) locking: Locking,
     pub(crate) shows: Shown,
     /// Whether it has functions or system tables of the session that has bound it.
     pub(super) holds_session: bool,
@@ -61,14 +64,18 @@ impl Source {
         query: &ast::Query,
         fields: &[Option<FieldRef>],
     ) -> Result<Self, SqlError> {
-        let mut source = Self::of(Template::new(scope, query, fields)?);
+        Ok(Self::lowered(scope, Template::new(scope, query, fields)?))
+    }
+
+    pub(super) fn lowered(scope: &Scope, template: Template) -> Self {
+        let mut source = Self::of(template);
         source.holds_session |= has_expression(&source.template.plan, |it| !is_shared(scope, it));
         if !source.holds_session
             && let Some((rows, plan)) = RowPlan::of(scope, &source.template)
         {
             (source.rows, source.shape) = (Some(rows), Shape::of(&plan).into());
         }
-        Ok(source)
+        source
     }
 
     /// A source that is never run, because the types of its parameters are still being inferred.
@@ -77,12 +84,12 @@ impl Source {
     }
 
     fn of(template: Template) -> Self {
-        let (mut scans, mut reads_supplies, mut system) = (0, false, None);
+        let (mut scans, mut slots, mut system) = (0, Vec::new(), None);
         // The closure never fails.
         let _ = template.plan.apply_with_subqueries(|node| {
             match node {
                 LogicalPlan::TableScan(scan) if Supplied::behind(&scan.source).is_some() => {
-                    reads_supplies = true;
+                    slots.extend(Supplied::behind(&scan.source).map(|it| it.slot));
                 }
                 LogicalPlan::TableScan(scan) => {
                     scans += 1;
@@ -104,7 +111,8 @@ impl Source {
             shape: OnceLock::new(),
             routines,
             scans,
-            reads_supplies,
+            slots,
+            locking: Locking::default(),
             shows,
             holds_session: system.is_some(),
         }

@@ -8,9 +8,11 @@ use meridian_sql_catalog::TableInfo;
 use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError};
+use meridian_txn::RowLock;
 
 use super::Action;
 use super::binder::{Binder, Body};
+use super::locking::Locking;
 use super::operand::{Operand, unless_default};
 use super::table::BoundTable;
 use super::target::{Target, last_ident, refuse_identity};
@@ -96,7 +98,9 @@ impl Binder<'_> {
             };
             assignments.push((position, operand));
         }
-        let source = self.source(&*target.scope(scope)?, &source_query(target, clauses, items))?;
+        let locking = Locking::of_target(&target.table, RowLock::NoKeyUpdate);
+        let query = source_query(target, clauses, items);
+        let source = self.locking_source(&*target.scope(scope)?, &query, locking)?;
         for (_, operand) in &mut assignments {
             if let Operand::Column(place, pg_type) = operand {
                 *pg_type = source.shape(scope)?.columns[*place].pg_type;
@@ -119,7 +123,9 @@ impl Binder<'_> {
             true => old_row(target, clauses, table.info.primary_key.iter().copied(), joined),
             false => old_row(target, clauses, 0..table.info.columns.len(), joined),
         };
-        let source = self.source(&*target.scope(scope)?, &source_query(target, clauses, items))?;
+        let locking = Locking::of_target(&target.table, RowLock::Update);
+        let query = source_query(target, clauses, items);
+        let source = self.locking_source(&*target.scope(scope)?, &query, locking)?;
         Ok((
             Some(source),
             Action::Delete { reads_keys, is_joined: !clauses.joined.is_empty(), is_truncate },

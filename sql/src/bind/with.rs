@@ -86,7 +86,7 @@ impl Binder<'_> {
         statement: &Unbound<'_>,
     ) -> Result<Vec<Part>, SqlError> {
         let Some(with) = statement.with.filter(|with| has_parts(statement, with)) else {
-            return Ok(vec![Part { kind: self.part(scope, statement)?, slot: None }]);
+            return Ok(vec![self.part(scope, statement, None)?]);
         };
         let mut with = with.clone();
         if with.recursive {
@@ -122,23 +122,23 @@ impl Binder<'_> {
                 visible.cte_tables.push(own.clone());
                 continue;
             };
-            let kind = self.part(&scope, &Unbound::query(&query))?;
-            if let Some(result) = kind.result().filter(|_| readers > 0) {
+            let part = self.part(&scope, &Unbound::query(&query), Some(slot))?;
+            if let Some(result) = part.kind.result().filter(|_| readers > 0) {
                 let table = result_table(slot, result.shape(&scope)?);
                 let query =
                     Box::new(all_of(scope.supply(&format!("part {slot}"), &name, Arc::new(table))));
                 visible.cte_tables.push(ast::Cte { query, ..own.clone() });
             }
-            parts.push((Part { kind, slot: Some(slot) }, readers > 0));
+            parts.push((part, readers > 0));
         }
         let main =
             Unbound::new(Some(&visible).filter(|it| !it.cte_tables.is_empty()), statement.verb);
-        parts.push((Part { kind: self.part(&scope, &main)?, slot: None }, true));
+        parts.push((self.part(&scope, &main, None)?, true));
         Ok(in_order(parts))
     }
 }
 
-fn result_table(slot: usize, Shape { columns, schema }: &Shape) -> Supplied {
+pub(super) fn result_table(slot: usize, Shape { columns, schema }: &Shape) -> Supplied {
     let field = |(column, own): (&ColumnDescription, &FieldRef)| {
         Arc::new(column.pg_type.field(&column.name, true).with_data_type(own.data_type().clone()))
     };

@@ -19,6 +19,7 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{Age, OwnWrites};
 
 use super::StatementContext;
+use super::isolation::Snapshot;
 use crate::error_mapping::{is_of_the_server, txn_error};
 use crate::expr::routine::{Pending, no_session};
 use crate::expr::{Request, Routine};
@@ -50,6 +51,8 @@ pub(super) struct Frame {
     pub(super) depth: u32,
     /// In a function that is not volatile, the writes that its caller's queries see.
     pub(super) visible_writes: Option<OwnWrites>,
+    /// In such a function, the snapshot of those queries below SERIALIZABLE.
+    pub(super) snapshot: Option<Timestamp>,
     /// The age of the calling statement's own transaction.
     age: Option<Age>,
 }
@@ -59,6 +62,7 @@ pub(super) struct Frame {
 pub(crate) struct Requests {
     pending: UnboundedReceiver<Pending>,
     pub(super) start: Option<OwnWrites>,
+    snapshot: Option<Snapshot>,
     /// The transaction of an autocommit statement, and its `now()`.
     autocommit: Option<(Arc<dyn Transaction>, Timestamp)>,
     has_met_function: bool,
@@ -66,8 +70,12 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(pending: UnboundedReceiver<Pending>, start: Option<OwnWrites>) -> Self {
-        Self { pending, start, autocommit: None, has_met_function: false, served: 0 }
+    pub(super) fn new(
+        pending: UnboundedReceiver<Pending>,
+        start: Option<OwnWrites>,
+        snapshot: Option<Snapshot>,
+    ) -> Self {
+        Self { pending, start, snapshot, autocommit: None, has_met_function: false, served: 0 }
     }
 
     /// Names the transaction of an autocommit statement. The first call of a user function turns it
@@ -182,7 +190,11 @@ impl StatementContext {
         self.use_block().await?;
         self.function_calls += 1;
         let visible_writes = requests.start.clone().filter(|_| !is_volatile);
-        Ok(Frame { depth: self.frame.depth + 1, visible_writes, age: None })
+        if let Some(Snapshot { at, is_repeatable: true }) = requests.snapshot {
+            self.keep_snapshot(at);
+        }
+        let snapshot = requests.snapshot.filter(|_| !is_volatile).map(|it| it.at);
+        Ok(Frame { depth: self.frame.depth + 1, visible_writes, snapshot, age: None })
     }
 
     /// Turns the transaction of an autocommit write into an implicit block.

@@ -15,6 +15,7 @@ use meridian_truetime::{Moment, Timestamp, mutants};
 
 use super::StatementContext;
 use super::calls::Checkpoint;
+use super::isolation::Level;
 use crate::error_mapping::{schema_changed, txn_error};
 use crate::exec::scan::{PassedFences, Reads};
 use crate::tablets::catalog_cache::Loaded;
@@ -38,6 +39,8 @@ pub(super) struct State {
     pub(super) pinned: Option<Timestamp>,
     /// The lookups up to this position were confirmed by earlier statements.
     pub(super) confirmed: usize,
+    /// Under READ COMMITTED, the lookups up to this position must hold until the commit.
+    needed: usize,
     /// The client has seen two states of the catalog, so the transaction cannot commit.
     pub(super) is_doomed: bool,
     /// When the running statement began.
@@ -158,7 +161,7 @@ impl StatementContext {
         Ok(())
     }
 
-    fn validity_under(&self, newer: &Arc<Loaded>) -> Validity {
+    pub(super) fn validity_under(&self, newer: &Arc<Loaded>) -> Validity {
         let base = self.base_catalog();
         if Arc::ptr_eq(&base, newer)
             || self.view.reads.position() == 0
@@ -289,6 +292,23 @@ impl StatementContext {
             checkpoint: self.checkpoint(),
             commits: self.commits,
             in_block: self.in_block(),
+        }
+    }
+
+    /// Ends a successful attempt. Under READ COMMITTED, a statement that has only read its snapshot
+    /// does not keep the transaction from using newer definitions later.
+    pub(crate) fn end_attempt(&self, attempt: Attempt) {
+        let Some(txn) = self.block_txn().filter(|_| self.isolation() <= Level::ReadCommitted)
+        else {
+            return;
+        };
+        if (txn.write_count(), txn.planned_tables())
+            == (attempt.checkpoint.writes, attempt.planned_tables)
+        {
+            let lookups = self.view.state().needed;
+            self.forget_lookups(Attempt { lookups, ..attempt });
+        } else {
+            self.view.state().needed = self.view.reads.position();
         }
     }
 

@@ -49,6 +49,7 @@ impl StatementContext {
             return Ok(());
         }
         self.check_not_rewritten()?;
+        self.check_definitions_at_snapshot()?;
         // Otherwise a commit follows, which has the last word.
         let is_final = self.block_txn().is_none();
         self.confirm(self.statement_timestamp(), is_final).await?;

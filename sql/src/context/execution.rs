@@ -11,6 +11,7 @@ use meridian_txn::{CommitProtocol, OwnWrites, TxnError, Wait};
 
 use super::calls::Requests;
 use super::deferred::Deferred;
+use super::isolation::Snapshot;
 use super::{StatementContext, Watch};
 use crate::exec::memory;
 use crate::exec::scan::{HighWater, Modes, PassedFences, Reads, Reserves, ScanContext, Under};
@@ -29,6 +30,8 @@ pub(crate) struct Execution {
     pub(crate) max_transaction_size: usize,
     pub(crate) max_query_memory: usize,
     pub(crate) watch: Option<Arc<Watch>>,
+    /// Below SERIALIZABLE, what the queries of a read-write transaction see.
+    pub(crate) snapshot: Option<Snapshot>,
     protocol: CommitProtocol,
     high_water: HighWater,
     fences: PassedFences,
@@ -42,7 +45,9 @@ impl StatementContext {
     /// Begins an execution. Its routines work while the requests are [served](Self::serve).
     pub(crate) fn execution(&self) -> (Execution, Requests) {
         let (routines, requests) = Routines::connected();
+        let snapshot = self.statement_snapshot();
         let execution = Execution {
+            snapshot,
             resources: Arc::clone(&self.resources),
             routines: Arc::new(routines),
             wait: self.lock_wait(),
@@ -56,7 +61,7 @@ impl StatementContext {
             deferred: self.block.as_ref().map(|block| Arc::clone(&block.deferred)),
             start: self.frame.visible_writes.clone(),
         };
-        (execution, Requests::new(requests, self.frame.visible_writes.clone()))
+        (execution, Requests::new(requests, self.frame.visible_writes.clone(), snapshot))
     }
 }
 
@@ -74,6 +79,17 @@ impl Execution {
     /// How the statement's own queries read. Constraints are checked against all writes instead.
     pub(crate) fn under(&self, txn: &Arc<dyn Transaction>, modes: Modes, wait: Wait) -> Under {
         Under::new(txn, modes, wait).seeing(self.start.as_ref())
+    }
+
+    /// The scans of one of the statement's queries: of its snapshot if it has one, or else under locks.
+    pub(crate) fn query_scans(&self, under: Under) -> Arc<ScanContext> {
+        self.scans(match self.snapshot {
+            Some(Snapshot { at, .. }) => {
+                under.txn.commit_after(at);
+                Reads::Beside(at, under)
+            }
+            None => Reads::Under(under),
+        })
     }
 
     /// What the scans of one query share.

@@ -5,9 +5,11 @@ mod calls;
 mod catalog;
 mod catalog_proof;
 mod commit;
+mod conflicts;
 mod database;
 pub(crate) mod deferred;
 mod execution;
+mod isolation;
 mod last_commit;
 mod monitor;
 mod reads;
@@ -37,7 +39,7 @@ use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Moment, Timestamp, mutants};
-use meridian_txn::Age;
+use meridian_txn::{Age, ClientSession};
 
 use self::calls::{Checkpoint, Frame};
 use self::catalog::CatalogView;
@@ -94,6 +96,8 @@ pub(crate) struct StatementContext {
     unconfirmed: Option<Moment>,
     database: String,
     backend: Backend,
+    /// The session as the deadlock detector knows it.
+    client: Option<Arc<ClientSession>>,
     settings: Settings,
     /// Counts changes of the settings.
     epoch: u64,
@@ -144,6 +148,8 @@ pub(crate) struct StatementContext {
     view: CatalogView,
     /// Whether the current statement reserves the tables that it scans, as a schema change does.
     pub(crate) reserves_tables: bool,
+    /// Whether the current statement locks what it reads at any isolation level, as a schema change does.
+    pub(crate) reads_under_locks: bool,
     /// The session's schema for temporary tables, which need not exist yet.
     temporary_schema: Option<String>,
 }
@@ -190,6 +196,7 @@ impl StatementContext {
     ) -> Result<Self, SqlError> {
         let (user, role_id) = authority::split(&parameters.user);
         let mut settings = Settings::new(user, resources.protocol);
+        settings.has_weak_isolation = resources.has_weak_isolation();
         for (name, value) in &parameters.options {
             settings.start_with(name, value)?;
         }
@@ -206,6 +213,8 @@ impl StatementContext {
             catalog_cache,
             view: CatalogView::default(),
             reserves_tables: false,
+            reads_under_locks: false,
+            client: resources.tablets.node().map(|node| node.open_session(parameters.backend.pid)),
             temporary_schema: None,
             monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
             resources,
@@ -434,6 +443,10 @@ impl StatementContext {
         &self.resources
     }
 
+    pub(crate) fn client(&self) -> Option<&Arc<ClientSession>> {
+        self.client.as_ref()
+    }
+
     pub(crate) fn high_water(&self) -> &HighWater {
         &self.high_water
     }
@@ -478,7 +491,7 @@ impl StatementContext {
         self.numbers.forget_taken();
         self.monitor.forget_retry();
         self.watch = None;
-        self.reserves_tables = false;
+        (self.reserves_tables, self.reads_under_locks) = (false, false);
         // A statement that was canceled may have left a function's frame.
         self.frame = Frame::default();
         self.statement_began = self.checkpoint();

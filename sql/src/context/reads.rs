@@ -1,4 +1,4 @@
-//! Chooses how a statement reads: under a transaction's locks, or at a snapshot timestamp.
+//! Chooses the timestamp at which a query reads outside of a read-write transaction.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_sql_catalog::TableInfo;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
-use meridian_txn::{ReadAt, TxnError, Wait};
+use meridian_txn::{ReadAt, TxnError};
 
 use super::StatementContext;
 use super::staleness::ReadStaleness;
@@ -14,30 +14,18 @@ use crate::error_mapping::QueryError;
 use crate::exec::recursion::RecursionExec;
 use crate::exec::scan::operator::{Batches, Part, Scan, Visits, read};
 use crate::exec::scan::provider::locate;
-use crate::exec::scan::{Modes, Reads, Reserves, ScanContext, ScanExec, Under};
+use crate::exec::scan::{Reads, Reserves, ScanContext, ScanExec};
 
 impl StatementContext {
-    /// How the scans of a query read: in a transaction, or at a timestamp.
-    pub(crate) async fn reading(
-        &self,
-        survey: Survey,
-        modes: Modes,
-        wait: Wait,
-    ) -> Result<Arc<ScanContext>, TxnError> {
-        let reads = match (self.block_txn(), self.block_reads()) {
-            (Some(txn), _) => {
-                let modes = if self.tries_again() { modes.for_writing() } else { modes };
-                Reads::Under(
-                    Under::new(txn, modes, wait).seeing(self.frame.visible_writes.as_ref()),
-                )
-            }
-            (None, Some(reads)) => reads,
-            (None, None) => {
-                self.view.fences.clear();
-                self.lone_reads(survey).await?
-            }
+    /// How the scans of a query read outside of a read-write transaction.
+    pub(crate) async fn reading(&self, survey: Survey) -> Result<Arc<ScanContext>, TxnError> {
+        let reads = if let Some(reads) = self.block_reads() {
+            reads
+        } else {
+            self.view.fences.clear();
+            self.lone_reads(survey).await?
         };
-        self.view.state().reads = self.block_txn().is_none().then(|| reads.clone());
+        self.view.state().reads = Some(reads.clone());
         Ok(self.statement(reads))
     }
 

@@ -8,6 +8,7 @@ use meridian_sql_types::{SessionFormat, SqlError, SqlState, TimeZone};
 use meridian_txn::CommitProtocol;
 
 use super::authority::NO_ROLE;
+use super::isolation::Level;
 use super::staleness::ReadStaleness;
 
 /// The version of PostgreSQL whose catalogs and behaviour clients find.
@@ -62,7 +63,6 @@ const fn setting(
     Setting { name, default, kind, reported, description }
 }
 
-/// Every isolation level is accepted and runs as serializable.
 const ISOLATION: Kind =
     Kind::Choice(&["serializable", "repeatable read", "read committed", "read uncommitted"]);
 
@@ -117,7 +117,13 @@ const SETTINGS: &[Setting] = &[
         false,
         "Accepted and ignored: there are no tablespaces.",
     ),
-    setting("default_transaction_isolation", "serializable", ISOLATION, false, "As asked for."),
+    setting(
+        "default_transaction_isolation",
+        "serializable",
+        ISOLATION,
+        false,
+        "The isolation level of new transactions.",
+    ),
     setting(
         "default_transaction_read_only",
         "off",
@@ -294,7 +300,13 @@ const SETTINGS: &[Setting] = &[
         false,
         "The set of time zone abbreviations.",
     ),
-    setting("transaction_isolation", "serializable", ISOLATION, false, "Always serializable."),
+    setting(
+        "transaction_isolation",
+        "serializable",
+        ISOLATION,
+        false,
+        "The isolation level of the transaction.",
+    ),
     setting(
         "transaction_read_only",
         "off",
@@ -314,6 +326,8 @@ pub(crate) struct Settings {
     local: BTreeMap<&'static str, String>,
     /// What RESET goes back to: given at the connection's start.
     initial: BTreeMap<&'static str, String>,
+    /// If false, every isolation level is accepted and means SERIALIZABLE.
+    pub(super) has_weak_isolation: bool,
 }
 
 impl Settings {
@@ -323,7 +337,12 @@ impl Settings {
             ("session_authorization", user.to_owned()),
             ("meridian.commit_protocol", protocol.name().to_owned()),
         ]);
-        Self { changed: BTreeMap::new(), local: BTreeMap::new(), initial }
+        Self {
+            changed: BTreeMap::new(),
+            local: BTreeMap::new(),
+            initial,
+            has_weak_isolation: false,
+        }
     }
 
     /// A value given at the connection's start. Unknown names are ignored, as drivers send many.
@@ -367,9 +386,26 @@ impl Settings {
     }
 
     fn value<'s>(&'s self, setting: &'s Setting) -> &'s str {
+        match setting.name {
+            "transaction_isolation" | "default_transaction_isolation" => {
+                self.isolation(None).name()
+            }
+            name => self.given(name).unwrap_or(setting.default),
+        }
+    }
+
+    fn given(&self, name: &str) -> Option<&str> {
         let maps = [&self.local, &self.changed, &self.initial];
-        let given = maps.into_iter().find_map(|map| map.get(setting.name));
-        given.map_or(setting.default, String::as_str)
+        maps.into_iter().find_map(|map| map.get(name)).map(String::as_str)
+    }
+
+    /// The level of a transaction that asks for `wanted`, or for none.
+    pub(super) fn isolation(&self, wanted: Option<&str>) -> Level {
+        if !self.has_weak_isolation {
+            return Level::Serializable;
+        }
+        let name = wanted.or_else(|| self.given("default_transaction_isolation"));
+        name.map_or(Level::ReadCommitted, Level::named)
     }
 
     /// Changes a value; what the client has to be told, if anything.
@@ -435,9 +471,7 @@ impl Settings {
 
     /// The role that SET ROLE has chosen.
     pub(crate) fn role(&self) -> Option<&str> {
-        let given =
-            [&self.local, &self.changed, &self.initial].into_iter().find_map(|map| map.get("role"));
-        given.map(String::as_str).filter(|role| *role != NO_ROLE)
+        self.given("role").filter(|role| *role != NO_ROLE)
     }
 
     /// Sets `is_superuser`, and returns what the client has to be told.
@@ -591,7 +625,6 @@ fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, S
             let found = found.ok_or_else(invalid)?;
             Ok(match (setting.name, *found) {
                 ("client_encoding", _) => "UTF8",
-                ("transaction_isolation" | "default_transaction_isolation", _) => "serializable",
                 (_, choice) => choice,
             }
             .to_owned())

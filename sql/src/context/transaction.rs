@@ -8,22 +8,22 @@
 //!   a conflict if no result was sent yet. The statements of one message, or of one series up to a
 //!   Sync, form one implicit transaction.
 //! * A failed statement leaves no trace. Its block then accepts only its end, or ROLLBACK TO.
-//! * Every isolation level is accepted, and runs as serializable.
 //!
-//! A read-write transaction reads under locks and buffers its writes until the commit
-//! ([`Transaction`]). A READ ONLY transaction and an autocommit SELECT read one snapshot and block
-//! no writer.
+//! A read-write transaction reads under locks, or [a snapshot](super::isolation) below
+//! SERIALIZABLE. It buffers its writes until the commit ([`Transaction`]). A READ ONLY transaction
+//! and an autocommit SELECT read one snapshot and block no writer.
 //!
 //! # Caveats
 //!
 //! * A transaction that is retried after a conflict takes update locks on all that it reads. Otherwise
 //!   transactions that read and then write one row would keep aborting each other.
-//! * ROLLBACK TO undoes writes, but keeps locks and reads. It does not recover from `40001`. After
-//!   ROLLBACK, the next transaction keeps the failed one's priority, so that it wins eventually.
+//! * ROLLBACK TO undoes writes and releases later locks. At SERIALIZABLE it keeps them as read
+//!   locks, and does not recover from `40001`. After ROLLBACK, the next transaction keeps the
+//!   failed one's priority, so that it wins eventually.
 //! * Changes to the cluster (ALTER TABLE ... SET, functions of `meridian`) cannot be undone. They are
 //!   refused in a block, and commit an implicit transaction before they run.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::future::BoxFuture;
 use meridian_sql_catalog::{CatalogChanges, Subject};
@@ -31,11 +31,12 @@ use meridian_sql_parser::statement::control::{Control, Modes};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::{Age, ReadAt, Readers, Reading, Savepoint, Wait};
+use meridian_txn::{Age, LockSavepoint, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::StatementContext;
 use super::calls::Frame;
 use super::deferred::Deferred;
+use super::isolation::{Level, TransactionSnapshot};
 use super::settings::Settings;
 use super::staleness::ReadStaleness;
 use crate::error_mapping::txn_error;
@@ -51,6 +52,8 @@ pub(super) struct Block {
     read_only: bool,
     /// It is another attempt at one that has lost a conflict.
     again: bool,
+    pub(super) isolation: Level,
+    pub(super) snapshot: OnceLock<TransactionSnapshot>,
     stage: Stage,
     pub(super) work: Work,
     /// What it has changed in the catalog.
@@ -95,6 +98,7 @@ struct Point {
     name: String,
     /// `None` if nothing was written before.
     at: Option<Savepoint>,
+    locks: LockSavepoint,
     catalog: CatalogChanges,
     read_only: bool,
     settings: Settings,
@@ -166,7 +170,10 @@ impl StatementContext {
         }
         let Some(block) = &mut self.block else { return };
         if let Work::Writes(txn) = &block.work
-            && error.sqlstate == SqlState::SERIALIZATION_FAILURE
+            && matches!(
+                error.sqlstate,
+                SqlState::SERIALIZATION_FAILURE | SqlState::DEADLOCK_DETECTED
+            )
         {
             self.retries = Some(txn.age());
         }
@@ -179,6 +186,7 @@ impl StatementContext {
             if block.savepoints.is_empty() {
                 self.give_up_work();
             }
+            self.unlock_since_savepoint();
             self.restore(before);
         }
     }
@@ -234,6 +242,8 @@ impl StatementContext {
             implicit,
             read_only: modes.read_only.unwrap_or(default),
             again: false,
+            isolation: self.settings.isolation(modes.isolation),
+            snapshot: OnceLock::new(),
             stage: Stage::Fresh,
             work: Work::None,
             catalog: CatalogChanges::default(),
@@ -263,18 +273,29 @@ impl StatementContext {
         if !matches!(block.work, Work::None) {
             return Ok(());
         }
+        let has_one_snapshot = block.isolation >= Level::RepeatableRead
+            || self.settings.read_staleness() != ReadStaleness::Strong;
         // ROLLBACK TO may make it read-write again, and then what it has read must be locked.
-        if block.read_only && block.savepoints.iter().all(|point| point.read_only) {
+        if has_one_snapshot
+            && block.read_only
+            && block.savepoints.iter().all(|point| point.read_only)
+        {
             let work = self.begin_snapshot().await?;
             if let Some(block) = &mut self.block {
                 block.work = work;
             }
         } else {
-            let (age, seen) = (self.retries.take(), self.high_water.get());
+            let (age, has_savepoints) = (self.retries.take(), !block.savepoints.is_empty());
             block.again = age.is_some();
             self.monitor.begin();
-            block.work =
-                Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen));
+            let txn = self.begin_txn(age);
+            self.apply_isolation(txn.as_ref()).await;
+            if let Some(txn) = txn.in_cluster().filter(|_| has_savepoints) {
+                txn.lock_savepoint();
+            }
+            if let Some(block) = &mut self.block {
+                block.work = Work::Writes(txn);
+            }
         }
         Ok(())
     }
@@ -388,9 +409,16 @@ impl StatementContext {
     /// Begins a transaction for one statement, as old as an earlier attempt.
     pub(crate) fn begin_alone(&self, age: Option<Age>) -> Arc<dyn Transaction> {
         self.view.fences.clear();
+        self.begin_txn(age)
+    }
+
+    fn begin_txn(&self, age: Option<Age>) -> Arc<dyn Transaction> {
         let txn =
             self.resources.tablets.begin(age, self.settings.protocol(), self.high_water.get());
         txn.set_wait(self.lock_wait());
+        if let Some((txn, client)) = txn.in_cluster().zip(self.client()) {
+            txn.belongs_to(client);
+        }
         txn
     }
 
@@ -476,16 +504,19 @@ impl StatementContext {
             Control::Savepoint(name) => {
                 let (settings, cursors) = (self.settings.clone(), self.cursors.declared());
                 let block = self.block_for("SAVEPOINT")?;
-                let at = match &block.work {
-                    Work::Writes(txn) => Some(txn.savepoint()),
-                    Work::None | Work::Reads(..) => None,
+                let (at, in_cluster) = match &block.work {
+                    Work::Writes(txn) => (Some(txn.savepoint()), txn.in_cluster()),
+                    Work::None | Work::Reads(..) => (None, None),
                 };
+                let locks = in_cluster
+                    .map_or(LockSavepoint::FIRST, meridian_txn::Transaction::lock_savepoint);
                 let catalog = block.catalog.clone();
                 let (name, read_only) = (name.clone(), block.read_only);
                 let constraint_modes = block.deferred().modes.clone();
                 block.savepoints.push(Point {
                     name,
                     at,
+                    locks,
                     catalog,
                     read_only,
                     settings,
@@ -514,6 +545,10 @@ impl StatementContext {
             }
             Control::SetDefaults(modes) => {
                 no_time(modes)?;
+                if let Some(level) = modes.isolation {
+                    self.settings.set("default_transaction_isolation", level)?;
+                    self.epoch += 1;
+                }
                 if let Some(read_only) = modes.read_only {
                     let on = if read_only { "on" } else { "off" };
                     let change = self.settings.set("default_transaction_read_only", on)?;
@@ -545,10 +580,23 @@ impl StatementContext {
             (Work::Writes(_), None) => self.discard_writes(),
             (Work::None | Work::Reads(..), _) => {}
         }
+        self.unlock_since_savepoint();
         self.monitor.resume();
         self.cursors.go_back_to(cursors);
         self.restore(settings);
         Ok(())
+    }
+
+    /// Releases the locks that were taken since the last savepoint.
+    fn unlock_since_savepoint(&self) {
+        let point = self.block.as_ref().and_then(|block| block.savepoints.last());
+        let Some((point, txn)) = point.zip(self.block_txn().and_then(|it| it.in_cluster())) else {
+            return;
+        };
+        txn.unlock_since(point.locks);
+        if self.isolation() < Level::Serializable {
+            self.view.fences.clear();
+        }
     }
 
     async fn begin(&mut self, modes: &Modes) -> Result<(), SqlError> {
@@ -570,7 +618,7 @@ impl StatementContext {
             // What came before in the same series belongs to the block.
             Some(block) if block.implicit => {
                 block.implicit = false;
-                if modes.read_only.is_some() {
+                if modes.read_only.is_some() || self.settings.has_weak_isolation {
                     return self.set_modes(modes);
                 }
             }
@@ -603,7 +651,7 @@ impl StatementContext {
 
     fn modes(&self) -> Modes {
         let read_only = self.block.as_ref().map(|block| block.read_only);
-        Modes { read_only, ..Modes::default() }
+        Modes { read_only, isolation: Some(self.isolation().name()), ..Modes::default() }
     }
 
     fn chain(&mut self, chain: bool, modes: &Modes) {
@@ -633,10 +681,17 @@ impl StatementContext {
             let message = format!("{what} must be set before any query");
             Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
         };
-        if modes.isolation.is_some_and(|level| level != "serializable")
-            && block.stage != Stage::Fresh
-        {
-            return too_late("SET TRANSACTION ISOLATION LEVEL");
+        if modes.isolation.is_some_and(|level| level != block.isolation.name()) {
+            let level = self.settings.isolation(modes.isolation);
+            if block.stage != Stage::Fresh {
+                return too_late("SET TRANSACTION ISOLATION LEVEL");
+            }
+            if level != block.isolation && !block.savepoints.is_empty() {
+                let message =
+                    "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction";
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            block.isolation = level;
         }
         if let Some(read_only) = modes.read_only {
             let has_begun = block.stage != Stage::Fresh || matches!(block.work, Work::Reads(..));
@@ -647,6 +702,20 @@ impl StatementContext {
             block.read_only = read_only;
         }
         Ok(())
+    }
+
+    /// `SET transaction_isolation`, which has no effect outside of a transaction.
+    pub(crate) fn set_isolation(&mut self, value: &str) -> Result<(), SqlError> {
+        let value = Some(value.to_lowercase()).filter(|it| it != "default");
+        if let Some(value) = &value {
+            self.settings.clone().set("transaction_isolation", value)?;
+        }
+        let isolation = Some(self.settings.isolation(value.as_deref()).name());
+        if self.in_block() {
+            self.set_modes(&Modes { isolation, ..Modes::default() })
+        } else {
+            Ok(())
+        }
     }
 
     /// `SET transaction_read_only`.

@@ -36,6 +36,11 @@ impl Watch {
         self.watched().plan.get_or_insert_with(|| Arc::clone(plan));
     }
 
+    /// The plans so far have only computed inputs of the one that is shown.
+    pub(crate) fn forget_plan(&self) {
+        self.watched().plan = None;
+    }
+
     /// It is done.
     pub(crate) fn ends(&self, txn: &Arc<dyn Transaction>) {
         self.watched().visits = txn.take_visits();

@@ -259,8 +259,12 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
     let only_reads =
         matches!(task, Task::Definition(Definition::TableAs(_) | Definition::Maintenance { .. }));
     context.reserves_tables = !only_reads || context.tries_again();
+    context.reads_under_locks = !only_reads;
+    if let Some(txn) = context.block_txn().and_then(|txn| txn.in_cluster()) {
+        txn.rely_on_locks();
+    }
     let outcome = Box::pin(dispatch(context, task)).await;
-    context.reserves_tables = false;
+    (context.reserves_tables, context.reads_under_locks) = (false, false);
     if let (Err(error), Some(txn)) = (&outcome, context.block_txn())
         && depends_on_rows(error)
     {

@@ -22,8 +22,8 @@ use meridian_txn::Visits;
 use crate::bind::{Action, BoundKind, Source, Unbound};
 use crate::context::StatementContext;
 use crate::error_mapping::sql_error;
+use crate::exec::scan::ScanExec;
 use crate::exec::scan::operator::{Part, title};
-use crate::exec::scan::{Reads, ScanExec};
 use crate::outcome::Outcome;
 use crate::plan::scalar::Evaluator;
 use crate::plan::supplied::Supplies;
@@ -199,35 +199,31 @@ async fn explain_query(
     }
     let bound = query.bind(&scope, parameters)?;
     let query = bound.query()?;
-    let (scope, routines) = (query.locking.scope(&scope), &query.source.routines);
+    let routines = &bound.effects.routines;
     if !analyze {
-        let plan = Plan::Query(unexecuted(&scope, &query.source, parameters).await?);
+        let plan = Plan::Query(unexecuted(&scope, query, parameters).await?);
         return Ok(Explained { plan, locking: None, actual: None });
     }
     if routines.iter().any(|it| it.is_function()) {
         context.open_series();
         context.use_block().await?;
     }
-    let (execution, mut requests) = query::execution_calling(context, routines);
+    let (mut execution, mut requests) = query::execution_calling(context, routines);
+    let watch = Arc::clone(execution.watch.insert(Arc::default()));
     let env = execution.tablets().env();
     let began = env.moment();
     // What came before is that of other statements.
     drop(context.block_txn().map(|txn| txn.take_visits()));
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
-    let opened = query::open(context, query, (&execution, &mut requests), &evaluator).await;
-    let (planned, statement) = opened.map_err(|error| error.sql)?;
-    let physical = planned
-        .physical()
-        .cloned()
-        .ok_or_else(|| SqlError::internal("a row plan is not explained"))?;
-    let plan = Plan::Query(Arc::clone(&physical));
-    let locking = match statement.reads() {
-        Reads::Under(under) if !under.only.is_empty() => Some(under.txn.take_visits()),
-        _ => None,
-    };
-    let batches = query::start(&execution, &scope, physical, Some(statement));
+    let opened = query::open(context, &bound, (&execution, &mut requests), &evaluator).await;
+    let (shape, output) = opened.map_err(|error| error.sql)?;
+    let plan = Plan::Query(
+        watch.seen().plan.ok_or_else(|| SqlError::internal("a row plan is not explained"))?,
+    );
+    let by_row = query.locking.by_row(execution.snapshot.is_some())?;
+    let locking = by_row.and(context.block_txn()).map(|txn| txn.take_visits());
     let count = |rows, batch: RecordBatch| future::ok(rows + batch.num_rows() as u64);
-    let rows = batches.map_err(|e| sql_error(&e))?.try_fold(0, count);
+    let rows = output.into_batches(&shape.schema).try_fold(0, count);
     let rows = context.serve(&mut requests, rows).await.map_err(|e| sql_error(&e))?;
     Ok(Explained { plan, locking, actual: Some((rows, env.moment().since(began))) })
 }

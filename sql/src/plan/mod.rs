@@ -35,6 +35,7 @@ pub(crate) mod placeholders;
 mod planner;
 pub(crate) mod privileges;
 pub(crate) mod resources;
+pub(crate) mod row_marks;
 pub(crate) mod scalar;
 pub(crate) mod scope;
 pub(crate) mod stored;

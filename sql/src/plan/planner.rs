@@ -26,6 +26,7 @@ use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_functions as functions;
+use meridian_sql_parser::grammar::lock_clause;
 use meridian_sql_parser::inspect::names_of_with;
 use meridian_sql_parser::limits;
 use meridian_sql_parser::walk::Walk;
@@ -76,17 +77,19 @@ fn parser_options() -> ParserOptions {
 fn refuse_locks(query: &ast::Query) -> Result<(), SqlError> {
     struct Locks;
     impl ast::Visitor for Locks {
-        type Break = String;
-        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<String> {
+        type Break = &'static str;
+        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Self::Break> {
             match query.locks.first() {
-                Some(lock) => ControlFlow::Break(lock.to_string()),
+                Some(lock) => ControlFlow::Break(lock_clause::name(lock)),
                 None => ControlFlow::Continue(()),
             }
         }
     }
     match query.walk(&mut Locks) {
         ControlFlow::Break(lock) => Err(SqlError::unsupported(format!("{lock} is not supported"))
-            .detail("Row locks in a subquery are not supported.")
+            .detail(
+                "A subquery cannot lock rows if it refers to an outer query, or is part of a view.",
+            )
             .hint("Put the clause at the end of the whole SELECT.")),
         ControlFlow::Continue(()) => Ok(()),
     }
@@ -99,18 +102,21 @@ impl Scope {
         mut query: ast::Query,
         parameters: &[Option<FieldRef>],
     ) -> Result<LogicalPlan, SqlError> {
-        refuse_locks(&query)?;
+        let locks = refuse_locks(&query);
         user_objects::resolve(self, &mut query)?;
         resolve_names(self, &mut query)?;
         let narrow = join_using::without_widening(&query);
-        self.plan_resolved(query, parameters).or_else(|error| match (narrow, error.sqlstate) {
-            // In `SELECT a.k FROM a JOIN b USING (k) GROUP BY k`, the two are one column unless `b.k`
-            // has a wider type. PostgreSQL then refuses the query, but released programs may use it.
-            (Some(narrow), SqlState::GROUPING_ERROR | SqlState::INVALID_COLUMN_REFERENCE) => {
-                self.plan_resolved(narrow, parameters).or(Err(error))
+        let planned = self.plan_resolved(query, parameters).or_else(|error| {
+            match (narrow, error.sqlstate) {
+                // In `SELECT a.k FROM a JOIN b USING (k) GROUP BY k`, the two are one column unless `b.k`
+                // has a wider type. PostgreSQL then refuses the query, but released programs may use it.
+                (Some(narrow), SqlState::GROUPING_ERROR | SqlState::INVALID_COLUMN_REFERENCE) => {
+                    self.plan_resolved(narrow, parameters).or(Err(error))
+                }
+                _ => Err(error),
             }
-            _ => Err(error),
-        })
+        })?;
+        locks.map(|()| planned)
     }
 
     /// Plans a query whose names are resolved.
@@ -120,10 +126,27 @@ impl Scope {
         parameters: &[Option<FieldRef>],
     ) -> Result<LogicalPlan, SqlError> {
         let shares = materialized::mark(self, &mut query);
+        self.analyze(self.translate(query, parameters).map_err(|e| sql_error(&e))?, shares)
+    }
+
+    /// A query's plan in the shape of its syntax, and the argument `shares` of [`Self::analyze`].
+    pub(crate) fn plan_unanalyzed(
+        &self,
+        mut query: ast::Query,
+        parameters: &[Option<FieldRef>],
+    ) -> Result<(LogicalPlan, bool), SqlError> {
+        user_objects::resolve(self, &mut query)?;
+        resolve_names(self, &mut query)?;
+        let shares = materialized::mark(self, &mut query);
+        Ok((self.translate(query, parameters).map_err(|e| sql_error(&e))?, shares))
+    }
+
+    /// Settles the types of a plan, and turns its subqueries into joins. `shares` says whether it has
+    /// [materialized] queries.
+    pub(crate) fn analyze(&self, plan: LogicalPlan, shares: bool) -> Result<LogicalPlan, SqlError> {
         let formats = (self.constants.as_ref().unwrap_or(&self.format), &self.format);
-        let plan = self
-            .translate(query, parameters)
-            .and_then(|plan| plan::limits::check_shape(&plan).map(|_| plan))
+        let plan = plan::limits::check_shape(&plan)
+            .map(|_| plan)
             .and_then(|plan| type_of::name_domains(self, plan))
             .and_then(normalize)
             .and_then(functional_dependencies::forgotten)

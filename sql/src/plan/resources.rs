@@ -19,7 +19,7 @@ use meridian_sql_functions::{aggregates, clock, random};
 use meridian_sql_types::value::NODE_MEMORY;
 use meridian_sql_types::{SessionFormat, SqlError};
 use meridian_truetime::Env;
-use meridian_txn::CommitProtocol;
+use meridian_txn::{CommitProtocol, Isolation};
 use {meridian_sql_catalog as catalog, meridian_sql_functions as functions};
 
 use super::analyze::literals::{PgExprPlanner, PgTypePlanner};
@@ -82,6 +82,12 @@ impl fmt::Debug for Resources {
 }
 
 impl Resources {
+    /// Whether transactions can run below SERIALIZABLE, which needs row locks.
+    pub(crate) fn has_weak_isolation(&self) -> bool {
+        let isolation = self.tablets.node().map(|node| node.concurrency().isolation);
+        isolation == Some(Isolation::Postgres) && self.protocol.has_leaders()
+    }
+
     pub(crate) fn new(
         tablets: Arc<dyn Tablets>,
         cluster: Arc<dyn ClusterView>,

@@ -33,6 +33,10 @@ pub(crate) const ROW_NUMBER: &str = "\u{1}number";
 pub(crate) type Supplies = BTreeMap<usize, RowSet>;
 /// The slot of the rows that the current part of a statement writes.
 pub(crate) const WRITTEN: usize = 0;
+/// The first slot for the results of subqueries that lock rows.
+pub(crate) const SUBQUERIES: usize = 1 << 24;
+/// The first slot for the rows that a recheck reads, one for each [marked table](super::row_marks).
+pub(crate) const RECHECKED: usize = 2 << 24;
 
 /// Consecutive columns of the rows in a slot.
 #[derive(Clone, Debug)]

@@ -36,7 +36,11 @@ impl Template {
         query: &ast::Query,
         fields: &[Option<FieldRef>],
     ) -> Result<Self, SqlError> {
-        let plan = scope.plan_query(rewritten(query)?, fields)?;
+        Self::of(scope, scope.plan_query(rewritten(query)?, fields)?)
+    }
+
+    /// The template of an analyzed plan.
+    pub(crate) fn of(scope: &Scope, plan: LogicalPlan) -> Result<Self, SqlError> {
         let plan = object_names::in_result(scope, plan).map_err(|e| sql_error(&e))?;
         let is_optimized = !has_expression(
             &plan,
@@ -64,10 +68,7 @@ impl Template {
 }
 
 /// Puts the parameters' values in place.
-pub(crate) fn with_values(
-    plan: LogicalPlan,
-    values: &[ScalarValue],
-) -> Result<LogicalPlan, SqlError> {
+fn with_values(plan: LogicalPlan, values: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
     if values.is_empty() {
         return Ok(plan);
     }

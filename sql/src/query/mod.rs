@@ -1,14 +1,16 @@
 //! Runs SELECT, and the source queries of writes.
 
+mod in_transaction;
+pub(crate) mod lock_rows;
 mod planned;
 pub(crate) mod routing;
+pub(crate) mod row_versions;
 mod rows;
 pub(crate) mod single_table;
-mod skip_locked;
 
+pub(crate) use in_transaction::InTransaction;
 pub(crate) use planned::{Planned, logical};
-pub(crate) use rows::{physical, start};
-pub(crate) use skip_locked::locked_reads;
+pub(crate) use rows::start;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -19,11 +21,12 @@ use futures::stream::{StreamExt, TryStreamExt};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
-use crate::bind::{BoundQuery, Shape, Shown, Source, Unbound};
+use crate::bind::{Bound, Effects, Shape, Shown, Unbound};
 use crate::context::{Execution, Requests, StatementContext};
 use crate::error_mapping::{QueryError, Staleness, panicked, sql_error};
+use crate::exec::rows::Output;
+use crate::exec::scan::Under;
 use crate::exec::scan::operator::Batches;
-use crate::exec::scan::{Reads, ScanContext};
 use crate::expr::Routine;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
@@ -46,7 +49,7 @@ pub(crate) async fn select(
     }
 }
 
-/// Runs an autocommit query that calls user functions, which may write. Like a write, it is
+/// Runs an autocommit query that locks rows in a subquery, or calls user functions. Like a write, it is
 /// committed before its rows are sent, and retried after a conflict.
 async fn in_own_block(
     context: &mut StatementContext,
@@ -114,7 +117,7 @@ async fn try_select(
 ) -> Result<Option<Outcome>, QueryError> {
     let mut scope = context.scope();
     let mut bound = query.bind(&scope, parameters)?;
-    let fresh = match bound.query()?.source.shows {
+    let fresh = match bound.query()?.shows {
         Shown::Nothing => None,
         Shown::Names => Some(Box::pin(context.refresh_for_diagnosis()).await?),
         // The catalog version does not cover statistics and temporary tables.
@@ -124,51 +127,63 @@ async fn try_select(
         scope = context.scope();
         bound = query.bind(&scope, parameters)?;
     }
-    let query = bound.query()?;
-    let Source { routines, scans, .. } = &query.source;
+    let Effects { routines, scans, .. } = &bound.effects;
+    let locks_in_subqueries = !bound.subqueries().is_empty();
     // A lone `set_config` needs no transaction, so it works on a node that reaches no other.
     let sets_beside_reads =
         routines.contains(&Routine::SetConfig) && (routines.len() > 1 || *scans > 0);
-    if !context.in_block() && (sets_beside_reads || routines.iter().any(|it| it.is_function())) {
+    if !context.in_block()
+        && (sets_beside_reads || locks_in_subqueries || routines.iter().any(|it| it.is_function()))
+    {
         return Ok(None);
     }
-    let (scope, (execution, mut requests)) =
-        (query.locking.scope(&scope), execution_calling(context, routines));
+    let (execution, mut requests) = execution_calling(context, routines);
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
-    let (planned, scans) = open(context, query, (&execution, &mut requests), &evaluator).await?;
-    let Shape { columns, schema } = planned.shape.clone();
-    let mut batches = planned.start(&execution, &evaluator, || scans)?.into_batches(&schema);
-    if !routines.is_empty() {
+    let (Shape { columns, schema }, output) =
+        open(context, &bound, (&execution, &mut requests), &evaluator).await?;
+    let mut batches = output.into_batches(&schema);
+    if !routines.is_empty() || locks_in_subqueries {
         // The session answers calls only while it runs the statement.
         batches = context.serve(&mut requests, rows::buffered(&execution, batches)).await?;
     }
     answered(columns, batches).await.map(Some)
 }
 
-/// Plans one execution of a query, and chooses its timestamp or its locks.
-pub(crate) async fn open<'q>(
+/// Starts one execution of a query, at a timestamp or in the session's transaction.
+pub(crate) async fn open(
     context: &mut StatementContext,
-    BoundQuery { source, locking }: &'q BoundQuery,
+    bound: &Bound,
     (execution, requests): (&Execution, &mut Requests),
     evaluator: &Evaluator<'_>,
-) -> Result<(Planned<'q>, Arc<ScanContext>), QueryError> {
-    if let Some(clause) = locking.clause {
+) -> Result<(Shape, Output), QueryError> {
+    let (source, mut supplies) = (bound.query()?, Supplies::new());
+    let nested = bound.subqueries().iter().find_map(|(_, it)| it.locking.clause);
+    if let Some(clause) = source.locking.clause.or(nested) {
         context.check_may_write(&format!("SELECT {clause}"))?;
     }
-    let none = Supplies::new();
-    let planned = context.serve(requests, Planned::new(source, evaluator, &none)).await?;
-    if locking.skips.is_none() {
-        let survey = planned.survey();
-        return Ok((
-            planned,
-            context.reading(survey, locking.modes.clone(), locking.wait(execution.wait)).await?,
-        ));
-    }
+    let by_row = source.locking.by_row(execution.snapshot.is_some())?.is_some();
+    let is_retry = context.tries_again();
     // An autocommit query holds its locks until its rows are read.
-    let txn = context.block_txn().cloned().unwrap_or_else(|| context.begin_alone(None));
-    let under =
-        context.serve(requests, locked_reads(locking, execution, evaluator, &none, &txn)).await?;
-    Ok((planned, execution.scans(Reads::Under(under))))
+    let alone = || (by_row || nested.is_some()).then(|| context.begin_alone(None));
+    let Some(txn) = context.block_txn().cloned().or_else(alone) else {
+        let planned = context.serve(requests, Planned::new(source, evaluator, &supplies)).await?;
+        let scans = context.reading(planned.survey()).await?;
+        return Ok((planned.shape.clone(), planned.start(execution, evaluator, || scans)?));
+    };
+    let run = InTransaction { execution, evaluator, txn: &txn };
+    let started = async {
+        run.supply(bound.subqueries(), &mut supplies).await?;
+        if by_row {
+            let (shape, rows) = Box::pin(run.collect(source, &supplies)).await?;
+            return Ok((shape, rows.into_output()?));
+        }
+        let under = || {
+            let under = run.under(source);
+            if is_retry { Under { modes: under.modes.for_writing(), ..under } } else { under }
+        };
+        run.start(source, &supplies, under).await
+    };
+    context.serve(requests, started).await
 }
 
 /// The value of an argument: an expression without columns and subqueries, converted to a type.

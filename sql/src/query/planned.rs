@@ -48,14 +48,6 @@ impl<'s> Planned<'s> {
         Ok(Self { source, executor, shape: Shape::of(&plan) })
     }
 
-    /// DataFusion's plan, if that is what runs.
-    pub(crate) fn physical(&self) -> Option<&Arc<dyn ExecutionPlan>> {
-        match &self.executor {
-            Operators::DataFusion(plan) => Some(plan),
-            Operators::Rows(..) => None,
-        }
-    }
-
     pub(crate) fn survey(&self) -> Survey {
         match &self.executor {
             Operators::DataFusion(plan) => Survey::of(plan.as_ref()),
@@ -117,5 +109,5 @@ pub(crate) fn logical(
         .template
         .instantiate(evaluator.scope, &evaluator.parameters.values)
         .map_err(external)?;
-    if source.reads_supplies { with_supplies(plan, supplies) } else { Ok(plan) }
+    if source.slots.is_empty() { Ok(plan) } else { with_supplies(plan, supplies) }
 }

@@ -48,6 +48,7 @@ impl Route {
         let bound = is_candidate.then(|| statement.bind(scope, parameters))?.ok()?;
         let BoundKind::Write(write) = bound.main() else { return None };
         if bound.parts.len() > 1
+            || !bound.subqueries().is_empty()
             || bound.effects.scans != 1
             || bound.effects.needs_session
             || !stays_in_table(&scope.snapshot, write)

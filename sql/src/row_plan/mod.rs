@@ -90,6 +90,13 @@ impl RowPlan {
         self.steps.iter().any(|step| matches!(step, Step::LookupJoin(_)))
     }
 
+    /// The key of the one row that it reads, if it has no other condition.
+    pub(crate) fn only_key(&self, inputs: &Inputs) -> Option<Vec<u8>> {
+        let Leaf::Table(read) = &self.leaf else { return None };
+        let keeps_row = |step: &Step| matches!(step, Step::Columns(_) | Step::Project(..));
+        read.key(inputs).filter(|_| self.steps.iter().all(keeps_row))
+    }
+
     /// Finds the tablets to read. Returns `None` if this execution is left to DataFusion.
     pub(crate) async fn locate(
         &self,

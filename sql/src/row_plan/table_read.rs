@@ -92,6 +92,11 @@ impl TableRead {
         self.key.is_some()
     }
 
+    /// The primary key that its conditions name.
+    pub(super) fn key(&self, inputs: &Inputs) -> Option<Vec<u8>> {
+        self.key.as_ref()?.encode(&[], inputs)
+    }
+
     /// Whether it has a condition or a limit.
     pub(super) fn is_restricted(&self) -> bool {
         !self.filters.is_empty() || self.limit().is_some()
@@ -119,7 +124,7 @@ impl TableRead {
 
     /// Finds the tablets to read. Returns `None` if the rows would have to be sorted.
     pub(super) async fn locate(&self, scope: &Scope, inputs: &Inputs) -> Result<Option<Located>> {
-        if let Some(key) = self.key.as_ref().and_then(|key| key.encode(&[], inputs)) {
+        if let Some(key) = self.key(inputs) {
             let scan = self.of_keys(
                 scope.resources.tablets.as_ref(),
                 vec![KeyRange::point(key)],

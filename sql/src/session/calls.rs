@@ -86,12 +86,10 @@ impl SessionHost {
                 context.numbers().set(tablets, caller, sequence, *value, is_called).await?;
                 Ok(ScalarValue::from(*value))
             }
-            (CurrentSetting, [Utf8(Some(name)), missing_ok @ ..]) => {
-                match context.settings().get(name) {
-                    Err(_) if missing_ok == [Boolean(Some(true))] => Ok(Utf8(None)),
-                    found => Ok(ScalarValue::from(found?.1)),
-                }
-            }
+            (CurrentSetting, [Utf8(Some(name)), missing_ok @ ..]) => match context.setting(name) {
+                Err(_) if missing_ok == [Boolean(Some(true))] => Ok(Utf8(None)),
+                found => Ok(ScalarValue::from(found?.1)),
+            },
             (Sleep, [Float64(Some(seconds))]) => {
                 context.before_irreversible_call().await?;
                 let duration = Duration::try_from_secs_f64(seconds.clamp(0.0, MAX_SLEEP));
@@ -133,7 +131,7 @@ impl SessionHost {
         match routine {
             Routine::Lock(_) => {
                 let _span = Span::of(Cause::Lock);
-                locks.lock(&shared.lease, lock, hold, timeout).await.map(|()| void())
+                locks.lock(&shared.lease, lock, hold, timeout, context.age()).await.map(|()| void())
             }
             Routine::TryLock(_) => locks.try_lock(&shared.lease, lock, hold).await.map(Into::into),
             _ => {
@@ -165,7 +163,9 @@ async fn set_config(
         None => changed.reset(name)?,
     };
     let shown = ScalarValue::from(changed.get(name)?.1);
-    if !local || context.in_block() {
+    if name.eq_ignore_ascii_case("transaction_isolation") {
+        context.set_isolation(value.unwrap_or("default"))?;
+    } else if !local || context.in_block() {
         *context.settings_mut() = changed;
         context.settings_changed(change);
     }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{LockType, SetExpr};
+use datafusion::sql::sqlparser::ast::SetExpr;
 use meridian_sql_parser::Kind;
+use meridian_sql_parser::grammar::lock_clause;
 use meridian_sql_parser::statement::cursor::{CursorStatement, Declare, Scroll};
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 
@@ -101,10 +102,7 @@ impl Session {
             return Err(SqlError::syntax("a cursor is for SELECT and VALUES"));
         }
         if let Some(lock) = query.locks.first() {
-            let lock = match lock.lock_type {
-                LockType::Share => "FOR SHARE",
-                LockType::Update => "FOR UPDATE",
-            };
+            let lock = lock_clause::name(lock);
             let refused = [
                 (*hold, "DECLARE CURSOR WITH HOLD", "Holdable"),
                 (scrolls, "DECLARE SCROLL CURSOR", "Scrollable"),

@@ -199,6 +199,8 @@ impl Session {
     /// Whether the current statement is a transaction of its own, which another node could run.
     pub(super) fn may_forward(&self) -> bool {
         !self.is_guest && !self.context.in_block() && self.context.temporary_schema().is_none()
+            // The deadlock detector must see the statement's waits as those of the locks' holder.
+            && self.context.client().is_none_or(|client| client.advisory_locks().is_empty())
     }
 
     /// Runs a statement at another node. Returns `None` if this node has to run it.
@@ -427,7 +429,7 @@ async fn run(
     let (tag, columns, rows) = match outcome {
         Err(error) if error == needs_gateway() => return Ok(vec![Answer::Refused]),
         Err(error) => {
-            answers.push(Answer::Failed(error));
+            answers.push(Answer::Failed(session.context.conflict_explainer()(error)));
             return Ok(answers);
         }
         Ok(Outcome::Rows { columns, batches, .. }) => {

@@ -110,8 +110,10 @@ impl HoldingsSlot {
         }
         let (tablets, database) = (context.tablets(), context.database_id());
         let lease = Lease::take(tablets, context.resources().protocol, context.age()).await?;
-        let (locks, (transaction_ended, has_temporary_schema)) =
-            (Mutex::new(AdvisoryLocks::new(database)), Default::default());
+        let (locks, (transaction_ended, has_temporary_schema)) = (
+            Mutex::new(AdvisoryLocks::new(database, context.client().cloned())),
+            Default::default(),
+        );
         let shared = Arc::new(Shared { lease, locks, transaction_ended, has_temporary_schema });
         let (wake, mut woken) = mpsc::channel(1);
         let (own, env, resources) =

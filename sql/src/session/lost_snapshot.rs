@@ -6,7 +6,6 @@
 //! outlived [`meridian_txn::LONGEST_READ`] retention periods.
 
 use datafusion::sql::sqlparser::ast;
-use futures::{StreamExt, TryStreamExt};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -36,12 +35,7 @@ impl Session {
         if !self.reads_the_present(&prepared.inner.statement) {
             return result;
         }
-        let mut outcome = result.map_err(retryable)?;
-        if let Outcome::Rows { batches, .. } | Outcome::CopyOut { batches, .. } = &mut outcome {
-            let rows = std::mem::replace(batches, futures::stream::empty().boxed());
-            *batches = rows.map_err(retryable).boxed();
-        }
-        Ok(outcome)
+        Ok(result.map_err(retryable)?.map_errors(retryable))
     }
 
     fn reads_the_present(&self, statement: &Statement) -> bool {

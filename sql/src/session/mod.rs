@@ -36,6 +36,7 @@ use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
+use meridian_txn::ClientSession;
 
 use self::calls::SessionHost;
 use self::copy::{Copy, CopyIn};
@@ -124,8 +125,9 @@ impl Session {
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
             let timer = self.start_timer(prepared);
-            let outcome = timer.time(self.execute_untimed(prepared, parameters, series)).await?;
-            Ok(timer.follow(outcome))
+            let outcome = timer.time(self.execute_untimed(prepared, parameters, series)).await;
+            let explain = self.context.conflict_explainer();
+            Ok(timer.follow(outcome.map_err(&explain)?.map_errors(explain)))
         })
     }
 
@@ -137,6 +139,7 @@ impl Session {
         series: Series,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
+            let _busy = self.context.client().map(ClientSession::busy);
             let result = self.execute_statement(prepared, parameters, series).await;
             self.release_transaction_locks().await;
             self.report_lost_snapshot(prepared, result)

@@ -28,7 +28,10 @@ impl Session {
             let attempt = self.context.begin_attempt();
             let error = match self.attempt(prepared, values, series).await {
                 Ok(outcome) => match self.context.confirm_catalog().await {
-                    Ok(()) => return Ok(outcome),
+                    Ok(()) => {
+                        self.context.end_attempt(attempt);
+                        return Ok(outcome);
+                    }
                     Err(error) => error,
                 },
                 Err(error) => Box::pin(self.context.confirm_error(error)).await,

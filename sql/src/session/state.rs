@@ -86,7 +86,7 @@ impl Session {
         Box::pin(async {
             let finished = timing::resume(self.timing.current(), self.context.finish()).await;
             self.release_transaction_locks().await;
-            finished.map(|()| self.end_timing(true))
+            finished.map(|()| self.end_timing(true)).map_err(self.context.conflict_explainer())
         })
     }
 
@@ -133,7 +133,7 @@ impl Session {
     /// # Errors
     /// `42704` for an unknown name.
     pub fn setting(&self, name: &str) -> Result<&str, SqlError> {
-        Ok(self.context.settings().get(name)?.1)
+        Ok(self.context.setting(name)?.1)
     }
 }
 

@@ -67,6 +67,9 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
                 _ => None,
             };
             value = shown.as_deref().unwrap_or(value);
+            if name == "transaction_isolation" {
+                value = session.context.isolation().name();
+            }
             if name == "transaction_read_only" {
                 value = if session.context.is_read_only() { "on" } else { "off" };
             }
@@ -162,6 +165,10 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
             }
             if name.eq_ignore_ascii_case("meridian.min_read_timestamp") {
                 session.context.see(&setting_value(values)?)?;
+                return done("SET");
+            }
+            if name.eq_ignore_ascii_case("transaction_isolation") {
+                session.context.set_isolation(&setting_value(values)?)?;
                 return done("SET");
             }
             if name.eq_ignore_ascii_case("transaction_read_only") {

@@ -1,16 +1,22 @@
 //! Advisory locks, which exclude the sessions of all nodes under every commit protocol.
 //!
-//! A lock is a row that lists its holders by their [leases](super::lease). A waiter polls, so waiters
-//! are not served in order, and only `lock_timeout` ends a deadlock.
+//! A lock is a row that lists its holders by their [leases](super::lease). A waiter polls, so
+//! waiters are not served in order. Each session also reports its locks and its wait to the
+//! deadlock detector.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use meridian_sql_catalog::store::lease::{holders, lock_key, lock_row};
-use meridian_sql_types::{SqlError, SqlState};
+use meridian_sql_types::SqlError;
 use meridian_truetime::EnvironmentExt;
+use meridian_txn::{AdvisoryLock, Age, ClientSession, TxnError};
 
 use super::lease::{Lease, get};
+use crate::error_mapping::txn_error;
 
 /// The first and the longest pause of a waiter.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
@@ -27,6 +33,7 @@ pub(crate) struct Hold {
 #[derive(Debug)]
 pub(crate) struct AdvisoryLocks {
     database: u64,
+    client: Option<Arc<ClientSession>>,
     /// How often each lock was taken in each way.
     held: BTreeMap<String, BTreeMap<Hold, u32>>,
     /// The locks whose rows may give the session more than it holds.
@@ -34,8 +41,8 @@ pub(crate) struct AdvisoryLocks {
 }
 
 impl AdvisoryLocks {
-    pub(crate) fn new(database: u64) -> Self {
-        Self { database, held: BTreeMap::new(), unsettled: BTreeSet::new() }
+    pub(crate) fn new(database: u64, client: Option<Arc<ClientSession>>) -> Self {
+        Self { database, client, held: BTreeMap::new(), unsettled: BTreeSet::new() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -45,6 +52,13 @@ impl AdvisoryLocks {
     /// Whether the session holds a lock exclusively, if it holds it.
     fn mode(&self, lock: &str) -> Option<bool> {
         self.held.get(lock)?.keys().map(|hold| hold.exclusive).max()
+    }
+
+    fn report(&self, lock: &str) {
+        if let Some(client) = &self.client {
+            let held = self.mode(lock).map(|mode| AdvisoryLock::new(self.database, lock, mode));
+            client.set_advisory_lock(lock, held);
+        }
     }
 
     /// Takes a lock if that needs no wait.
@@ -66,27 +80,35 @@ impl AdvisoryLocks {
             }
         }
         *self.held.entry(lock.to_owned()).or_default().entry(hold).or_default() += 1;
+        self.report(lock);
         Ok(true)
     }
 
-    /// Waits for a lock, and takes it.
+    /// Waits for a lock, and takes it. `age` is that of the session's transaction.
     pub(crate) async fn lock(
         &mut self,
         lease: &Lease,
         lock: &str,
         hold: Hold,
         timeout: Option<Duration>,
+        age: Option<Age>,
     ) -> Result<(), SqlError> {
         let env = lease.tablets.env();
-        let (began, mut pause) = (env.moment(), PAUSES.0);
+        let (began, mut pause, client) = (env.moment(), PAUSES.0, self.client.clone());
+        let wanted = AdvisoryLock::new(self.database, lock, hold.exclusive);
+        let mut deadlock = pin!(async {
+            match &client {
+                Some(client) => client.deadlock(wanted, age).await,
+                None => std::future::pending().await,
+            }
+        });
         while !self.try_lock(lease, lock, hold).await? {
             if timeout.is_some_and(|timeout| env.moment().since(began) >= timeout) {
-                return Err(SqlError::new(
-                    SqlState::LOCK_NOT_AVAILABLE,
-                    "canceling statement due to lock timeout",
-                ));
+                return Err(txn_error(&TxnError::Locked));
             }
-            env.sleep(pause).await;
+            if let Either::Left((error, _)) = select(&mut deadlock, env.sleep(pause)).await {
+                return Err(txn_error(&error));
+            }
             pause = (pause * 2).min(PAUSES.1);
         }
         Ok(())
@@ -112,6 +134,7 @@ impl AdvisoryLocks {
             }
             !holds.is_empty()
         });
+        self.unsettled.iter().for_each(|lock| self.report(lock));
     }
 
     /// Lets other sessions have what this one has given up.

@@ -9,7 +9,7 @@ use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, Mode,
-    OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
+    OwnWrites, Row, RowLock, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::fragment::Fragment;
@@ -45,9 +45,10 @@ impl Transaction for InDatabase {
         tablet: TabletId,
         planned: (u64, u64),
         key: &KeyRange,
+        mode: RowLock,
         wait: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
-        self.inner.row_for_update(tablet, planned, key, wait).await
+        self.inner.row_for_update(tablet, planned, key, mode, wait).await
     }
 
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use datafusion::arrow::record_batch::RecordBatch;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
@@ -31,9 +32,9 @@ use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
-    CommitReport, LockEpoch, LostGroup, Mode, OwnWrites, PlacementChange, ReadAt, Readers,
-    ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits,
-    Wait, table_range,
+    CommitReport, LockEpoch, LockMode, LostGroup, Mode, Node, OwnWrites, PlacementChange, ReadAt,
+    Readers, ReplicaCheck, Row, RowLock, Savepoint, ScanRequest, ScanResult, TabletDescriptor,
+    TxnError, Visits, Wait, table_range,
 };
 
 use self::fragment::Fragment;
@@ -65,6 +66,11 @@ pub struct Visit {
 /// gateway until it commits.
 #[async_trait]
 pub trait Transaction: Debug + Send + Sync {
+    /// The cluster's transaction behind it. Isolation levels below SERIALIZABLE need one.
+    fn in_cluster(&self) -> Option<&meridian_txn::Transaction> {
+        None
+    }
+
     /// How old it is; for another attempt.
     fn age(&self) -> Age;
 
@@ -185,6 +191,30 @@ pub trait Transaction: Debug + Send + Sync {
         wait: Wait,
     ) -> Result<FragmentRead, ReadError>;
 
+    /// As [`Self::fragment`], in any mode.
+    fn fragment_locked(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+        mode: LockMode,
+        wait: Wait,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        self.fragment(tablet, fragment, mode.into(), wait)
+    }
+
+    /// As [`Self::get`], in any mode. The caller may use only the columns that the mode reads.
+    fn get_locked(
+        &self,
+        keys: Vec<Vec<u8>>,
+        mode: LockMode,
+        wait: Wait,
+    ) -> BoxFuture<'_, Result<Vec<Option<Row>>, TxnError>> {
+        match self.in_cluster() {
+            Some(txn) => Box::pin(txn.get_locked(keys, mode, wait)),
+            None => self.get(keys, mode.into(), wait),
+        }
+    }
+
     /// Locks one key for update, and returns the read timestamp and the stored row, without the
     /// transaction's own change. `planned` is the table's id and version. `None` means that the caller
     /// must use [`Self::fragment`].
@@ -193,6 +223,7 @@ pub trait Transaction: Debug + Send + Sync {
         _tablet: TabletId,
         _planned: (u64, u64),
         _key: &KeyRange,
+        _mode: RowLock,
         _wait: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
         Ok(None)
@@ -249,6 +280,11 @@ pub trait Transaction: Debug + Send + Sync {
 pub trait Tablets: Debug + Send + Sync {
     /// The node's environment.
     fn env(&self) -> &Env;
+
+    /// The node, if these are the tablets of a cluster.
+    fn node(&self) -> Option<&Arc<Node>> {
+        None
+    }
 
     /// `TT.now()`.
     fn now(&self) -> TtInterval;

@@ -20,6 +20,7 @@ use crate::bind::{Action, Assignments, BoundTable, Insertion, Operand};
 use crate::error_mapping::QueryError;
 use crate::exec::rows::set_column;
 use crate::expr::{MANY_ROWS, Row};
+use crate::query::lock_rows::LockRows;
 
 /// Rows are taken from the source in chunks of this size, for which sequences and conflicts are looked
 /// up together.
@@ -30,17 +31,22 @@ const CHUNK_BYTES: usize = 1 << 20;
 const GROUP_ROWS: usize = 256;
 
 /// The rows that a write is applied to.
-struct SourceRows<'r> {
-    rows: BoxStream<'r, datafusion::common::Result<Row>>,
-    most: usize,
+enum SourceRows<'r> {
+    /// A stream, and the most rows in a chunk.
+    Read(BoxStream<'r, datafusion::common::Result<Row>>, usize),
+    Locked(Box<LockRows<'r>>),
 }
 
 impl SourceRows<'_> {
     async fn next_chunk(&mut self) -> Result<Option<Vec<Row>>, QueryError> {
+        let (rows, most) = match self {
+            Self::Read(rows, most) => (rows, *most),
+            Self::Locked(rows) => return rows.next_chunk().await,
+        };
         let (mut chunk, mut bytes) = (Vec::new(), 0);
-        while chunk.len() < self.most
+        while chunk.len() < most
             && bytes < CHUNK_BYTES
-            && let Some(row) = self.rows.try_next().await?
+            && let Some(row) = rows.try_next().await?
         {
             bytes += row.iter().map(ScalarValue::size).sum::<usize>();
             chunk.push(row);
@@ -94,20 +100,32 @@ impl TableWriter<'_> {
         copied: Option<CopiedRows<'_>>,
     ) -> Result<Written, QueryError> {
         let (work, write) = (self.work, self.write);
-        let under = write.source.as_ref().filter(|it| it.scans > 0).map(|_| self.under());
+        let under = write.source.as_ref().filter(|it| it.scans > 0).map(|it| self.under(it));
         let seen = under.as_ref().filter(|_| work.is_staged).map(|it| it.own.clone());
-        let rows = match (&write.source, copied, &write.action) {
-            (Some(source), ..) => self.start(source, under).await?.1.into_rows(),
-            (_, Some(copied), Action::Insert(insertion)) => {
-                stream::iter(copied.parsed(&write.table.info, insertion, &work.scope.format))
-                    .map_err(external)
-                    .boxed()
+        let most = if work.is_row_by_row { 1 } else { CHUNK_ROWS };
+        let source = match (&write.source, copied, &write.action) {
+            (Some(source), ..) => {
+                if let Some(plans) = source.locking.by_row(work.execution.snapshot.is_some())? {
+                    drop(under);
+                    SourceRows::Locked(Box::new(LockRows::new(
+                        work.queries(),
+                        plans,
+                        self.supplies,
+                        most,
+                    )))
+                } else {
+                    SourceRows::Read(
+                        self.start(source, under).await?.1.into_rows().fuse().boxed(),
+                        most,
+                    )
+                }
             }
-            _ => stream::iter([Ok(Row::new())]).boxed(),
-        };
-        let source = SourceRows {
-            rows: rows.fuse().boxed(),
-            most: if work.is_row_by_row { 1 } else { CHUNK_ROWS },
+            (_, Some(copied), Action::Insert(insertion)) => {
+                let rows =
+                    stream::iter(copied.parsed(&write.table.info, insertion, &work.scope.format));
+                SourceRows::Read(rows.map_err(external).fuse().boxed(), most)
+            }
+            _ => SourceRows::Read(stream::iter([Ok(Row::new())]).boxed(), most),
         };
         let guard = move |is_joined| ChangeGuard::new(is_joined, seen);
         match &write.action {
@@ -240,14 +258,16 @@ impl TableWriter<'_> {
         reads_keys: bool,
     ) -> Result<(), QueryError> {
         let BoundTable { codec, info, .. } = self.write.table.as_ref();
-        while let Some(found) = source.rows.try_next().await? {
-            let key = if reads_keys {
-                codec.key_of(&found)?
-            } else {
-                codec.key_of_row(&found[..info.columns.len()])?
-            };
-            if guard.admits(self.work, &key, "deleted")? {
-                self.delete(key, found).await?;
+        while let Some(chunk) = source.next_chunk().await? {
+            for found in chunk {
+                let key = if reads_keys {
+                    codec.key_of(&found)?
+                } else {
+                    codec.key_of_row(&found[..info.columns.len()])?
+                };
+                if guard.admits(self.work, &key, "deleted")? {
+                    self.delete(key, found).await?;
+                }
             }
         }
         Ok(())

@@ -35,6 +35,10 @@ pub(super) struct Changes {
     pub(super) unchecked: Vec<(Arc<TableInfo>, Vec<u8>)>,
     /// Whether the rows behind `needs` and `lost` were handed to the transaction already.
     pub(super) follows_writes: bool,
+    /// The old and new keys of the rows whose primary keys change.
+    pub(super) moved: Vec<[Vec<u8>; 2]>,
+    /// The keys of removed entries of unique indexes, and of the updated rows that had them.
+    pub(super) freed: Vec<Vec<u8>>,
 }
 
 /// A foreign key, and its values in a new row.
@@ -75,6 +79,8 @@ impl Changes {
             lost,
             unchecked,
             follows_writes: false,
+            moved: Vec::new(),
+            freed: Vec::new(),
         }
     }
 
@@ -283,12 +289,19 @@ impl Changes {
             let [old, new] = [&old, &added]
                 .map(|it| it.as_ref().map_or(Ok(None), |(key, row)| index.of_row(row, key)));
             let (old, new) = (old?, new?);
+            if let Some(((entry, _), _)) = old.as_ref().filter(|_| index.are_unique())
+                && new.as_ref().is_none_or(|((own, _), _)| own != entry)
+            {
+                self.freed
+                    .extend([entry].into_iter().chain(old_key.filter(|_| keeps_key)).cloned());
+            }
             if old != new {
                 old.map_or(Ok(()), |(entry, _)| self.remove_entry(index, entry))?;
                 new.map_or(Ok(()), |(entry, _)| self.add_entry(&table.info, index, entry))?;
             }
         }
         if let Some((key, _)) = old.filter(|_| !keeps_key) {
+            self.moved.extend(added.map(|(new, _)| [key.clone(), new]));
             self.grow(key.len())?;
             self.row(table, key).removed = true;
         }

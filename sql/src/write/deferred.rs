@@ -107,7 +107,7 @@ async fn check(work: &Work<'_>, suspects: &Suspects) -> Result<(), QueryError> {
                 work,
                 table,
                 relation,
-                rows_with(work, table, &ids, values, false).await?,
+                rows_with(work, table, &ids, values, work.scans(table, false)).await?,
             )?;
         }
         for key in relation
@@ -119,7 +119,8 @@ async fn check(work: &Work<'_>, suspects: &Suspects) -> Result<(), QueryError> {
                 work,
                 relation,
                 key,
-                rows_with(work, relation, &key.columns, values, false).await?,
+                rows_with(work, relation, &key.columns, values, work.scans(relation, false))
+                    .await?,
             )
             .await?;
         }

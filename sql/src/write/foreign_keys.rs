@@ -1,9 +1,10 @@
 //! Enforces FOREIGN KEY constraints.
 //!
 //! A statement that inserts a row, or changes its reference, reads the referenced row under a
-//! shared lock. One that deletes a row, or changes its key, looks for referencing rows under range
-//! locks. Each conflicts with the other's locks, so one goes first and the other sees its effect.
-//! Schema versions ensure that both know the constraint (see [`crate::ddl`]).
+//! key-share lock. One that deletes a row, or changes its key, looks for referencing rows under
+//! range locks, or below SERIALIZABLE after it has locked that key. Each conflicts with the other's
+//! locks, so one goes first and the other sees its effect. Schema versions ensure that both know
+//! the constraint (see [`crate::ddl`]).
 //!
 //! Constraints are checked at the end of the statement, so a row may refer to another of the same
 //! statement. [Referential actions](super::referential_actions) can cascade.
@@ -20,7 +21,7 @@ use datafusion::logical_expr::{Expr, col, lit};
 use futures::StreamExt;
 use meridian_sql_catalog::{ForeignKey, Subject, TableInfo};
 use meridian_sql_types::SqlError;
-use meridian_txn::Mode;
+use meridian_txn::RowLock;
 
 use super::changes::{Changes, Need};
 use super::referential_actions;
@@ -29,8 +30,8 @@ use super::work::{LOOKUPS, Work, collect};
 use crate::bind::Reference;
 use crate::error_mapping::QueryError;
 use crate::exec::rows::rows_of;
-use crate::exec::scan::TabletTable;
 use crate::exec::scan::ranges::MAX_BRANCHES;
+use crate::exec::scan::{ScanContext, TabletTable};
 
 /// Runs the referential actions for a statement's changes, and checks all references.
 pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
@@ -49,7 +50,8 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
         }
     }
     for (keys, needs) in keys.chunks(LOOKUPS).zip(needs.chunks(LOOKUPS)) {
-        for ((key, need), found) in keys.iter().zip(needs).zip(work.get(keys, Mode::Shared).await?)
+        for ((key, need), found) in
+            keys.iter().zip(needs).zip(work.get(keys, RowLock::KeyShare).await?)
         {
             if found.is_none() {
                 require(work, changes, need, key).await?;
@@ -74,8 +76,14 @@ async fn require(
     let child = work.table(&reference.child)?;
     let mut is_needed = false;
     if changes.follows_writes {
-        let stored =
-            Box::pin(rows_with(work, &child.info, &reference.key.columns, &values, false)).await?;
+        let stored = Box::pin(rows_with(
+            work,
+            &child.info,
+            &reference.key.columns,
+            &values,
+            work.scans(&child.info, false),
+        ))
+        .await?;
         is_needed = !changes.untouched(&child, stored)?.is_empty();
     }
     if is_needed
@@ -103,7 +111,8 @@ pub(super) async fn check_rows(
     }
     work.table(child)?;
     for some in keys.keys().cloned().collect::<Vec<_>>().chunks(LOOKUPS) {
-        if let Some(missing) = work.get(some, Mode::Shared).await?.iter().position(Option::is_none)
+        if let Some(missing) =
+            work.get(some, RowLock::KeyShare).await?.iter().position(Option::is_none)
         {
             return Err(not_present(&reference, &keys[&some[missing]]).into());
         }
@@ -117,7 +126,7 @@ pub(super) async fn rows_with(
     table: &Arc<TableInfo>,
     ids: &[u32],
     values: &[Vec<ScalarValue>],
-    for_update: bool,
+    scans: Arc<ScanContext>,
 ) -> Result<Vec<RecordBatch>, QueryError> {
     let equal = |values: &Vec<ScalarValue>| {
         let equal = table.positions_of(ids).zip(values).map(|(position, value)| {
@@ -135,7 +144,7 @@ pub(super) async fn rows_with(
     let mut rows = Vec::new();
     for condition in conditions.chunks(MAX_BRANCHES).filter_map(|some| disjunction(some.to_vec())) {
         let scan = provider.read(None, &[condition], None, work.scope.past).await?;
-        let batches = scan.cooperatively(scan.batches(work.scans(table, for_update))?).boxed();
+        let batches = scan.cooperatively(scan.batches(Arc::clone(&scans))?).boxed();
         rows.extend(collect(batches, work.execution.max_transaction_size).await?);
     }
     Ok(rows)

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use datafusion::arrow::record_batch::RecordBatch;
 use meridian_sql_catalog::ReferentialAction::{Cascade, NoAction, Restrict, SetDefault};
-use meridian_sql_catalog::{ForeignKey, ReferentialAction, Subject};
+use meridian_sql_catalog::{ForeignKey, ReferentialAction, Subject, codec};
 use meridian_sql_types::SqlError;
-use meridian_txn::Mode;
+use meridian_truetime::{Timestamp, mutants};
+use meridian_txn::{Columns, LockMode, Mode, RowLock};
 
 use super::changes::{Changes, Lost};
 use super::foreign_keys::rows_with;
@@ -16,7 +18,8 @@ use super::work::Work;
 use crate::bind::defaults::default_of;
 use crate::bind::{BoundTable, Operand, Reference, RowRules};
 use crate::error_mapping::QueryError;
-use crate::exec::rows::RowSet;
+use crate::exec::rows::{RowSet, rows_of};
+use crate::exec::scan::{Modes, Reads, Under};
 use crate::expr::Row;
 
 /// Handles all lost keys, including those that the actions themselves cause.
@@ -130,6 +133,62 @@ impl Orphans {
         Ok(())
     }
 
+    /// Below SERIALIZABLE, locks the lost keys against new references, and returns a timestamp that has
+    /// all existing ones. `None` if the search must lock ranges of the referencing table instead.
+    async fn exclude_new_references(
+        &self,
+        work: &Work<'_>,
+    ) -> Result<Option<Timestamp>, QueryError> {
+        let Some((snapshot, txn)) = work.execution.snapshot.zip(work.txn.in_cluster()) else {
+            return Ok(None);
+        };
+        // A transaction can refer to a row of a global table without locking it.
+        let tablets =
+            work.execution.tablets().tablets(&codec::whole_table(&self.reference.relation)).await?;
+        if tablets.iter().any(|tablet| tablet.placement.is_global()) {
+            return Ok(None);
+        }
+        work.get(&self.lost.keys().cloned().collect::<Vec<_>>(), RowLock::Update).await?;
+        txn.rely_on_locks();
+        if mutants::is("foreign-key-at-snapshot") {
+            return Ok(Some(snapshot.at));
+        }
+        txn.commit_after(work.execution.present().await?);
+        Ok(Some(txn.seen()))
+    }
+
+    /// Locks the rows that were found at a timestamp, and returns those that still refer to a lost key.
+    async fn lock(
+        &self,
+        work: &Work<'_>,
+        changes: &Changes,
+        (found, at): (Vec<RecordBatch>, Timestamp),
+        for_update: bool,
+    ) -> Result<Vec<RecordBatch>, QueryError> {
+        let (BoundTable { info, codec, .. }, mut keys) = (self.child.as_ref(), Vec::new());
+        for row in found.into_iter().flat_map(rows_of) {
+            keys.push(codec.key_of_row(&row?)?);
+        }
+        let row_lock = match self.action {
+            _ if !for_update => RowLock::KeyShare,
+            Cascade if !self.is_update => RowLock::Update,
+            _ => RowLock::NoKeyUpdate,
+        };
+        let mode =
+            LockMode::new(Some(row_lock), Columns::of(self.reference.key.columns.iter().copied()));
+        let mut rows = RowSet::new(&codec::schema(info));
+        for stored in work.lock_rows(info, &keys, at, mode).await?.into_iter().flatten() {
+            let row = codec.decode_scalars(&stored.key, &stored.value)?;
+            if for_update {
+                work.check_visible(&stored)?;
+            }
+            if self.reference.key_of(&row)?.is_some_and(|key| self.is_lost(&key, changes)) {
+                rows.push(row)?;
+            }
+        }
+        Ok(rows.into_batches()?)
+    }
+
     fn lost_values(&self, changes: &Changes) -> Vec<Row> {
         self.lost
             .iter()
@@ -146,14 +205,19 @@ impl Orphans {
         for_update: bool,
     ) -> Result<(RowSet, RowSet), QueryError> {
         let Self { child, reference, .. } = self;
-        let stored = rows_with(
-            work,
-            &child.info,
-            &reference.key.columns,
-            &self.lost_values(changes),
-            for_update,
-        )
-        .await?;
+        let (columns, values) = (&reference.key.columns, self.lost_values(changes));
+        let stored = match self.exclude_new_references(work).await? {
+            Some(at) => {
+                let under = Under::new(work.txn, Modes::default(), work.execution.wait);
+                let scans = work.execution.scans(Reads::Beside(at, under));
+                let found = rows_with(work, &child.info, columns, &values, scans).await?;
+                self.lock(work, changes, (found, at), for_update).await?
+            }
+            None => {
+                rows_with(work, &child.info, columns, &values, work.scans(&child.info, for_update))
+                    .await?
+            }
+        };
         let written = changes.written(child, |_, row| {
             Ok(reference.key_of(row)?.is_some_and(|key| self.is_lost(&key, changes)))
         })?;

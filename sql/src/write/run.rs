@@ -103,6 +103,7 @@ pub(super) async fn run_alone(
         context.monitor.begin();
         let txn = context.begin_alone(age);
         age = Some(txn.age());
+        context.apply_isolation(txn.as_ref()).await;
         let error = match attempt(context, &txn, call, true).await {
             Ok(written) => match commit(context, &txn).await? {
                 Ok(()) => return Ok(watched(context, &txn, written)),

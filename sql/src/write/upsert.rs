@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use datafusion::common::ScalarValue;
+use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::index_entries::Entries;
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::Mode;
+use meridian_txn::{LockMode, Mode};
 
 use super::actions::ChangeGuard;
 use super::work::{LOOKUPS, Work};
@@ -123,7 +124,8 @@ impl<'u> Upsert<'u> {
             for (place, row) in self.pending.iter().enumerate() {
                 keys.extend(key_in(table, arbiter, row)?.inspect(|_| places.push(place)));
             }
-            let found = work.get(&keys, Mode::Update).await?;
+            let relation = index_of(table, arbiter).map_or(&table.info, |it| &it.index);
+            let found = self.existing(work, relation, &keys).await?;
             for ((place, key), found) in places.into_iter().zip(keys).zip(found) {
                 let conflict = &mut conflicts[place];
                 match (found.filter(|_| conflict.existing.is_none()), index_of(table, arbiter)) {
@@ -148,15 +150,31 @@ impl<'u> Upsert<'u> {
                 .filter_map(|it| it.existing.clone())
                 .filter(|key| !stored.contains_key(key))
                 .collect();
-            stored.extend(
-                work.get(&missing, Mode::Update)
-                    .await?
-                    .into_iter()
-                    .flatten()
-                    .map(|row| (row.key, row.value)),
-            );
+            for row in self.existing(work, &table.info, &missing).await?.into_iter().flatten() {
+                stored.insert(row.key, row.value);
+            }
         }
         Ok((conflicts, stored))
+    }
+
+    /// Locks keys, and returns their rows. DO NOTHING leaves the rows of its snapshot unlocked.
+    async fn existing(
+        &self,
+        work: &Work<'_>,
+        relation: &TableInfo,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<meridian_txn::Row>>, QueryError> {
+        let mut found = match work.execution.snapshot.filter(|_| self.clause.update.is_none()) {
+            Some(snapshot) => work.lock_rows(relation, keys, snapshot.at, LockMode::NONE).await?,
+            None => vec![None; keys.len()],
+        };
+        let open = keys.iter().cloned().zip(&mut found).filter(|(_, row)| row.is_none());
+        let (keys, open): (Vec<_>, Vec<_>) = open.unzip();
+        for (row, newest) in open.into_iter().zip(work.get(&keys, Mode::Update).await?) {
+            newest.iter().try_for_each(|row| work.check_visible(row))?;
+            *row = newest;
+        }
+        Ok(found)
     }
 }
 

@@ -9,13 +9,14 @@ use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_types::SqlError;
-use meridian_txn::Mode;
+use meridian_truetime::Timestamp;
+use meridian_txn::{LockMode, LockedRow, RowLock};
 
 use super::changes::Changes;
 use super::copy_from::CopiedRows;
 use super::violations::{failing_row, reads_too_much};
 use super::writer::{TableWriter, finish_staged};
-use crate::bind::{Bound, BoundKind, BoundQuery, BoundTable, Check, RowRules, Shape};
+use crate::bind::{Bound, BoundKind, BoundTable, Check, RowRules, Shape};
 use crate::context::Execution;
 use crate::error_mapping::QueryError;
 use crate::exec::memory::size_of_rows;
@@ -26,7 +27,7 @@ use crate::expr::{MANY_ROWS, Request, Routine, Row};
 use crate::plan::scalar::Evaluator;
 use crate::plan::supplied::Supplies;
 use crate::plan::{Parameters, Scope};
-use crate::query::{Planned, locked_reads};
+use crate::query::{InTransaction, row_versions};
 use crate::tablets::Transaction;
 
 /// How many keys are looked up with one request.
@@ -37,6 +38,7 @@ pub(super) const LOOKUPS: usize = 1_000;
 /// Most statements hand their changes to the transaction once, at their end. One that is *staged* does
 /// it several times: after each part of a WITH, or after each row, so that a volatile function sees
 /// the earlier rows.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Work<'w> {
     pub(super) execution: &'w Execution,
     pub(super) scope: &'w Scope,
@@ -46,6 +48,9 @@ pub(super) struct Work<'w> {
     pub(super) is_autocommit: bool,
     pub(super) is_staged: bool,
     pub(super) is_row_by_row: bool,
+    /// Below SERIALIZABLE, a commit in several tablets should not wait for a key: its prepared writes
+    /// would block plain reads meanwhile.
+    locks_new_keys: bool,
     staged: Mutex<Staged>,
 }
 
@@ -82,6 +87,7 @@ impl<'w> Work<'w> {
             is_autocommit: false,
             is_staged: false,
             is_row_by_row: false,
+            locks_new_keys: false,
             staged,
         }
     }
@@ -100,10 +106,16 @@ impl<'w> Work<'w> {
             }
         }
         self.is_staged = self.is_row_by_row || bound.parts.len() > 1;
+        self.locks_new_keys = self.execution.snapshot.is_some()
+            && matches!(bound.main(), BoundKind::Write(it) if !it.table.indexes.is_empty());
         let (mut supplies, mut result) = (Supplies::new(), Written::default());
         for part in &bound.parts {
+            self.queries().supply(&part.subqueries, &mut supplies).await?;
             let written = match &part.kind {
-                BoundKind::Query(query) => Box::pin(self.select(query, &supplies)).await?,
+                BoundKind::Query(query) => {
+                    let (shape, rows) = Box::pin(self.queries().collect(query, &supplies)).await?;
+                    Written { count: 0, returned: Some((shape, rows.into_batches()?)) }
+                }
                 BoundKind::Write(write) => {
                     TableWriter::new(self, write, &mut supplies)?.run(copied).await?
                 }
@@ -124,18 +136,8 @@ impl<'w> Work<'w> {
         Ok(result)
     }
 
-    /// Runs a part that only reads.
-    async fn select(&self, query: &BoundQuery, supplies: &Supplies) -> Result<Written, QueryError> {
-        let (execution, scope) = (self.execution, query.locking.scope(self.scope));
-        let evaluator = Evaluator::new(&scope, self.evaluator.parameters, &execution.routines);
-        let under = locked_reads(&query.locking, execution, &evaluator, supplies, self.txn).await?;
-        let planned = Planned::new(&query.source, &evaluator, supplies).await?;
-        let shape = planned.shape.clone();
-        let output =
-            planned.start(execution, &evaluator, || execution.scans(Reads::Under(under)))?;
-        let batches =
-            collect(output.into_batches(&shape.schema), execution.max_query_memory).await?;
-        Ok(Written { count: 0, returned: Some((shape, batches)) })
+    pub(super) fn queries(&self) -> InTransaction<'_> {
+        InTransaction { execution: self.execution, evaluator: &self.evaluator, txn: self.txn }
     }
 
     pub(super) fn staged(&self) -> MutexGuard<'_, Staged> {
@@ -144,20 +146,52 @@ impl<'w> Work<'w> {
 
     /// Whether the commit follows at once, and can check that the inserted keys are new.
     pub(super) fn commits_at_once(&self) -> bool {
-        self.is_autocommit && !self.is_staged && !self.execution.routines.needs_block()
+        self.is_autocommit
+            && !self.is_staged
+            && !self.locks_new_keys
+            && !self.execution.routines.needs_block()
     }
 
     /// Locks keys and returns their rows, with all changes that have reached the transaction.
     pub(super) async fn get(
         &self,
         keys: &[Vec<u8>],
-        mode: Mode,
+        mode: impl Into<LockMode> + Copy + Send,
     ) -> Result<Vec<Option<meridian_txn::Row>>, QueryError> {
         let mut rows = Vec::with_capacity(keys.len());
         for keys in keys.chunks(LOOKUPS) {
-            rows.extend(self.txn.get(keys.to_vec(), mode, self.execution.wait).await?);
+            rows.extend(
+                self.txn.get_locked(keys.to_vec(), mode.into(), self.execution.wait).await?,
+            );
         }
         Ok(rows)
+    }
+
+    /// Locks the rows that a table has under these keys at `at`, and returns their current versions.
+    pub(super) async fn lock_rows(
+        &self,
+        table: &TableInfo,
+        keys: &[Vec<u8>],
+        at: Timestamp,
+        mode: LockMode,
+    ) -> Result<Vec<Option<meridian_txn::Row>>, QueryError> {
+        let under = Under::new(self.txn, Modes::default(), self.execution.wait);
+        let found =
+            row_versions::lock(&under, keys, row_versions::request(table, at, mode)).await?;
+        let current = |row| match row {
+            LockedRow::Unchanged(row) | LockedRow::Changed(row) => Some(row),
+            _ => None,
+        };
+        Ok(found.into_iter().map(current).collect())
+    }
+
+    /// Under REPEATABLE READ, fails if another transaction has written a row since the snapshot.
+    pub(super) fn check_visible(&self, row: &meridian_txn::Row) -> Result<(), SqlError> {
+        let is_newer = |at| at < row.ts && row.ts < Timestamp::MAX;
+        match self.execution.snapshot.is_some_and(|it| it.is_repeatable && is_newer(it.at)) {
+            true => row_versions::refuse_change(self.txn.as_ref()),
+            false => Ok(()),
+        }
     }
 
     /// How a constraint scans a table. Unlike the statement's queries, it sees all writes.
@@ -244,9 +278,9 @@ impl<'w> Work<'w> {
     }
 }
 
-pub(super) fn for_writing(table: &TableInfo) -> Modes {
+fn for_writing(table: &TableInfo) -> Modes {
     let mut modes = Modes::default();
-    modes.set(table.id, Mode::Update);
+    modes.set(table.id, RowLock::NoKeyUpdate);
     modes
 }
 

@@ -10,27 +10,26 @@ use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::{Mode, Mutation};
+use meridian_txn::{Mode, Mutation, RowLock};
 
 use super::changes::Changes;
 use super::violations::{duplicate, failing_row, reads_too_much, too_large};
-use super::work::{LOOKUPS, Work, Written, collect, for_writing};
+use super::work::{LOOKUPS, Work, Written, collect};
 use super::{deferred, foreign_keys, interleave};
 use crate::bind::{Action, BoundWrite, Shape, Source, ViewCheck};
 use crate::context::StatementContext;
 use crate::error_mapping::{QueryError, txn_error};
 use crate::exec::rows::{Output, RowSet};
-use crate::exec::scan::{Reads, Under};
+use crate::exec::scan::Under;
 use crate::expr::{Request, Row};
 use crate::plan::supplied::{Supplies, WRITTEN};
-use crate::query::Planned;
 use crate::tablets::Transaction;
 
 /// Writes the rows of one INSERT, UPDATE, DELETE or COPY.
 pub(super) struct TableWriter<'w> {
     pub(super) work: &'w Work<'w>,
     pub(super) write: &'w BoundWrite,
-    supplies: &'w mut Supplies,
+    pub(super) supplies: &'w mut Supplies,
     /// The changes that have not reached the transaction.
     changes: Changes,
     /// The rows that the view's check option has not seen.
@@ -110,9 +109,10 @@ impl<'w> TableWriter<'w> {
     }
 
     /// How the statement's queries read. They do not see what it has written.
-    pub(super) fn under(&self) -> Under {
-        let Work { execution, txn, .. } = self.work;
-        execution.under(txn, for_writing(&self.write.table.info), execution.wait)
+    pub(super) fn under(&self, source: &Source) -> Under {
+        let mut under = self.work.queries().under(source);
+        under.modes.set(self.write.table.info.id, RowLock::NoKeyUpdate);
+        under
     }
 
     pub(super) async fn start(
@@ -120,10 +120,10 @@ impl<'w> TableWriter<'w> {
         source: &Source,
         under: Option<Under>,
     ) -> Result<(Shape, Output), QueryError> {
-        let Work { execution, evaluator, .. } = self.work;
-        let planned = Planned::new(source, evaluator, self.supplies).await?;
-        let scans = || execution.scans(Reads::Under(under.unwrap_or_else(|| self.under())));
-        Ok((planned.shape.clone(), planned.start(execution, evaluator, scans)?))
+        self.work
+            .queries()
+            .start(source, self.supplies, || under.unwrap_or_else(|| self.under(source)))
+            .await
     }
 
     pub(super) async fn finish(mut self) -> Result<Written, QueryError> {
@@ -239,6 +239,13 @@ async fn check_related(
 
 /// Checks uniqueness, unless the commit does, and the size of the transaction.
 async fn check_keys(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+    let mut freed = std::mem::take(&mut changes.freed);
+    if work.execution.snapshot.is_none() {
+        // At SERIALIZABLE, those who rely on these keys have read locks that the commit waits for.
+        freed.clear();
+    }
+    freed.extend(changes.moved.iter().map(|[from, _]| from.clone()));
+    work.get(&freed, RowLock::Update).await?;
     for row in work.get(&changes.doubtful(), Mode::Update).await?.into_iter().flatten() {
         changes.settle(&row.key, &row.value);
     }
@@ -274,6 +281,9 @@ async fn apply(work: &Work<'_>, mut changes: Changes) -> Result<(), QueryError> 
     }
     let unchecked = std::mem::take(&mut changes.unchecked);
     let savepoint = (!unchecked.is_empty()).then(|| txn.savepoint());
+    if let Some(txn) = txn.in_cluster().filter(|_| work.scope.resources.has_weak_isolation()) {
+        changes.moved.iter().for_each(|[from, to]| txn.moves_row(from, to));
+    }
     for mutation in changes.finish() {
         match mutation {
             Mutation::Insert { key, value } => {

@@ -11,6 +11,7 @@
 
 pub(crate) mod conflict_target;
 pub mod frame_exclusion;
+pub mod lock_clause;
 mod operands;
 pub mod overriding;
 mod precedence;

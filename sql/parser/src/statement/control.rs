@@ -43,7 +43,7 @@ pub enum Control {
 /// What a transaction is asked to be.
 #[derive(Clone, Debug, Default)]
 pub struct Modes {
-    /// ISOLATION LEVEL; all that they say is how little would do.
+    /// ISOLATION LEVEL, in lower case.
     pub isolation: Option<&'static str>,
     /// READ ONLY or READ WRITE, if given.
     pub read_only: Option<bool>,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_sql_catalog::TableInfo;
 use meridian_truetime::Timestamp;
-use meridian_txn::{Mode, OwnWrites, ReadAt, Readers, Reading, Wait};
+use meridian_txn::{OwnWrites, ReadAt, Readers, Reading, RowLock, Wait};
 
 use crate::tablets::Transaction;
 
@@ -51,30 +51,29 @@ impl PassedFences {
     }
 }
 
-/// Which locks the scans of a statement take, by table: shared ones where nothing is said.
+/// The row locks that the scans of a statement take besides their read locks, by table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Modes {
-    tables: BTreeMap<u64, Mode>,
-    others: Option<Mode>,
+    tables: BTreeMap<u64, RowLock>,
+    others: Option<RowLock>,
 }
 
 impl Modes {
-    pub(crate) fn set(&mut self, table: u64, mode: Mode) {
+    pub(crate) fn set(&mut self, table: u64, mode: RowLock) {
         let at = self.tables.entry(table).or_insert(mode);
         *at = mode.max(*at);
     }
 
     /// All scans take locks to write.
     pub(crate) fn for_writing(self) -> Self {
-        Self { others: Some(Mode::Update), ..self }
+        Self { others: Some(RowLock::NoKeyUpdate), ..self }
     }
 
     /// The lock mode for a scan of a table or its index. A writer locks index entries in the same
     /// mode as rows.
-    pub(crate) fn of(&self, table: &TableInfo) -> Mode {
-        let others = self.others.unwrap_or(Mode::Shared);
+    pub(crate) fn of(&self, table: &TableInfo) -> Option<RowLock> {
         let table = table.index.map_or(table.id, |index| index.table);
-        self.tables.get(&table).copied().unwrap_or(others).max(others)
+        self.tables.get(&table).copied().max(self.others)
     }
 }
 
@@ -86,16 +85,11 @@ pub(crate) struct Under {
     pub(crate) wait: Wait,
     /// What the transaction had written when the statement began.
     pub(crate) own: OwnWrites,
-    /// Of these tables, only rows with these keys are read.
-    pub(crate) only: Arc<Keys>,
 }
-
-/// Keys by the table.
-pub(crate) type Keys = BTreeMap<u64, BTreeSet<Vec<u8>>>;
 
 impl Under {
     pub(crate) fn new(txn: &Arc<dyn Transaction>, modes: Modes, wait: Wait) -> Self {
-        Self { txn: Arc::clone(txn), modes, wait, own: txn.own_writes(), only: Arc::default() }
+        Self { txn: Arc::clone(txn), modes, wait, own: txn.own_writes() }
     }
 
     /// Reads these earlier writes of the transaction instead of its current ones, if any are given.
@@ -105,12 +99,7 @@ impl Under {
 
     /// Whether the rows of that table are to be locked, whatever is read of them.
     pub(crate) fn locks_rows_of(&self, table: &TableInfo) -> bool {
-        self.only.contains_key(&table.id) || self.modes.tables.contains_key(&table.id)
-    }
-
-    /// Of these tables, only rows with these keys are read.
-    pub(crate) fn only(self, keys: Keys) -> Self {
-        Self { only: Arc::new(keys), ..self }
+        self.modes.tables.contains_key(&table.id)
     }
 }
 
@@ -122,7 +111,7 @@ pub(crate) enum Reads {
     /// The versions of one timestamp, at the nearest replicas that have them.
     Stale(Timestamp),
     /// The versions of one timestamp, at the leaders, and what a transaction has written itself.
-    Beside(Timestamp, OwnWrites),
+    Beside(Timestamp, Under),
     /// What is there, under locks.
     Under(Under),
 }
@@ -133,15 +122,6 @@ impl Reads {
         match self {
             Self::At(ReadAt::Exact(at)) | Self::Stale(at) | Self::Beside(at, _) => Some(*at),
             Self::At(_) | Self::Under(_) => None,
-        }
-    }
-
-    /// Since when indexes have to be complete that are read: where rows are picked by their keys, none is
-    /// good enough.
-    pub(crate) fn past(&self) -> Option<Timestamp> {
-        match self {
-            Self::Under(under) if !under.only.is_empty() => Some(Timestamp::MIN),
-            reads => reads.at(),
         }
     }
 }

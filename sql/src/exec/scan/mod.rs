@@ -18,9 +18,7 @@ mod read_your_writes;
 pub(crate) use access_path::{ReadsAsOf, Ways};
 pub(crate) use aggregate_pushdown::DividedAggregates;
 pub(crate) use computed_index::ComputedIndex;
-pub(crate) use context::{
-    HighWater, Keys, Modes, PassedFences, Reads, Reserves, ScanContext, Under,
-};
+pub(crate) use context::{HighWater, Modes, PassedFences, Reads, Reserves, ScanContext, Under};
 pub(crate) use index_order::FirstByIndex;
 pub(crate) use join_bounds::JoinBounds;
 pub(crate) use operator::ScanExec;

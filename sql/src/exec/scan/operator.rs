@@ -37,10 +37,9 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::{KeyRange, Order, TabletId};
-use meridian_truetime::Timestamp;
-use meridian_txn::{Mode, ReadAt, TabletDescriptor, TxnError, Wait};
+use meridian_truetime::{Timestamp, mutants};
+use meridian_txn::{Columns, LockMode, ReadAt, TabletDescriptor, TxnError, Wait};
 
 use super::access_path::{Path, Paths, Ways};
 use super::context::{Reads, ScanContext, Under};
@@ -51,7 +50,7 @@ use super::join_bounds::Bounds;
 use super::provider::locate;
 use super::ranges::narrowed;
 use super::read_your_writes::Own;
-use crate::error_mapping::ReadError;
+use crate::error_mapping::{ReadError, row_is_locked};
 use crate::tablets::fragment::partial_aggregate::Partial;
 use crate::tablets::fragment::rows_read::RowsRead;
 use crate::tablets::fragment::{Access, Fragment};
@@ -499,7 +498,7 @@ async fn open_in(
         access: Access::At(ReadAt::Exact(Timestamp::MIN)),
     };
     let tablet = part.tablet.id;
-    let under @ Under { txn, modes, wait, own, only } = match reads {
+    let Under { txn, modes, wait, own } = match reads {
         Reads::At(at) => {
             fragment.access = Access::At(*at);
             return tablets.fragment(tablet, fragment).await;
@@ -508,34 +507,33 @@ async fn open_in(
             fragment.access = Access::Stale(*at);
             return tablets.fragment_near(tablet, fragment).await;
         }
-        Reads::Beside(at, changes) => {
-            fragment.access = Access::At(ReadAt::Exact(*at));
-            let own = Own::over(&mut fragment, changes, tablets.env()).await?;
-            return laid(own, tablets.fragment(tablet, fragment).await?);
+        Reads::Beside(at, Under { txn, own, .. }) => {
+            // The nearest replica of a global table may have a read lease.
+            let txn = txn.in_cluster().filter(|_| !part.tablet.placement.is_global());
+            let request = txn.and_then(|txn| txn.request_snapshot(tablet, *at));
+            fragment.access = request
+                .as_ref()
+                .map_or(Access::At(ReadAt::Exact(*at)), |it| Access::Locked(it.lock()));
+            let own = Own::over(&mut fragment, own, tablets.env()).await?;
+            return match (tablets.fragment(tablet, fragment).await, txn.zip(request)) {
+                (Err(ReadError::Txn(error)), Some((txn, _))) => Err(txn.read_error(error).into()),
+                (read, _) => laid(own, read?),
+            };
         }
         Reads::Under(under) => under,
     };
     let table = &scan.table;
-    if let Some(keys) = only.get(&table.id) {
-        fragment.ranges = points(&part.ranges, keys);
-        if fragment.ranges.is_empty() {
-            let node = tablets.leader(&part.tablet);
-            let visit = Visit { node, round_trips: 0, lock_wait: Duration::ZERO };
-            let batches = futures::stream::empty().boxed();
-            return Ok(FragmentRead { at: Timestamp::MIN, hold: None, visit, batches });
-        }
-    }
     txn.planned_under(table.id, table.version)?;
     let own = Own::over(&mut fragment, own, tablets.env()).await?;
-    let mode = modes.of(table);
-    if part.tablet.placement.is_global() && mode == Mode::Shared && !under.locks_rows_of(table) {
+    let row_lock = modes.of(table);
+    if part.tablet.placement.is_global() && row_lock.is_none() {
         fragment.access = Access::Leased(ReadAt::Unconfirmed);
     }
-    let read = txn.fragment(tablet, fragment, mode, *wait).await;
+    let mode = LockMode::new(row_lock, columns_read(scan));
+    let read = txn.fragment_locked(tablet, fragment, mode, *wait).await;
     let read = read.map_err(|error| match error {
         ReadError::Txn(TxnError::Locked) if *wait == Wait::For(Duration::ZERO) => {
-            let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
-            SqlError::new(SqlState::LOCK_NOT_AVAILABLE, message).into()
+            row_is_locked(&table.name).into()
         }
         error => error,
     })?;
@@ -549,10 +547,13 @@ fn laid(own: Option<Own>, read: FragmentRead) -> std::result::Result<FragmentRea
     Ok(FragmentRead { at, hold, visit, batches: own.lay(batches)? })
 }
 
-/// The keys that lie in these ranges.
-fn points(ranges: &[KeyRange], keys: &BTreeSet<Vec<u8>>) -> Vec<KeyRange> {
-    let inside = |key: &&Vec<u8>| ranges.iter().any(|range| range.contains(key));
-    keys.iter().filter(inside).map(|key| KeyRange::point(key.clone())).collect()
+/// The columns that the result of a scan depends on. An index entry counts as a whole.
+fn columns_read(Scan { table, projection, filters, .. }: &Scan) -> Columns {
+    let filters = filters.iter().filter(|_| !mutants::is("filter-column-not-locked"));
+    let filtered = filters.flat_map(Expr::column_refs).map(|column| table.position(&column.name));
+    let positions = projection.iter().copied().map(Some).chain(filtered);
+    let ids: Option<Vec<_>> = positions.map(|at| Some(table.columns[at?].id)).collect();
+    ids.filter(|_| table.index.is_none()).map_or(Columns::ALL, Columns::of)
 }
 
 /// The first rows of a stream.
@@ -647,7 +648,7 @@ impl ExecutionPlan for ScanExec {
             return datafusion::common::internal_err!("a scan outside of a statement");
         };
         if !self.joined.is_empty() {
-            let (scan, past) = (self.clone(), statement.reads().past());
+            let (scan, past) = (self.clone(), statement.reads().at());
             let told = async move { scan.told(past).await?.execute(partition, context) };
             let batches = futures::stream::once(told).try_flatten();
             return Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches)));

@@ -7,7 +7,7 @@ use datafusion::common::{Result, ScalarValue};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_catalog::codec;
 use meridian_truetime::Work;
-use meridian_txn::{Mode, TxnError, Wait, row_of};
+use meridian_txn::{RowLock, TxnError, Wait, row_of};
 
 use super::context::{Reads, ScanContext, Under};
 use super::operator::{Scan, Visits, external, read};
@@ -18,7 +18,7 @@ use crate::tablets::{ReadError, Tablets};
 /// Runs a scan of one key that has no filters.
 pub(crate) fn get(scan: Scan, tablets: Arc<dyn Tablets>, statement: Arc<ScanContext>) -> Output {
     let is_plain_update = matches!(statement.reads(), Reads::Under(under)
-        if under.modes.of(&scan.table) == Mode::Update && under.only.is_empty() && under.wait != Wait::For(Duration::ZERO));
+        if under.modes.of(&scan.table) >= Some(RowLock::NoKeyUpdate) && under.wait != Wait::For(Duration::ZERO));
     if !is_plain_update || statement.reserves.contains(scan.table.id) || scan.limit == Some(0) {
         return Output::Batches(read(scan, tablets, statement, Visits::default()));
     }
@@ -42,13 +42,16 @@ async fn for_update(
     tablets: &dyn Tablets,
     statement: &ScanContext,
 ) -> Result<Option<Option<Row>>, ReadError> {
-    let (Reads::Under(Under { txn, wait, own, .. }), [part]) = (statement.reads(), &scan.parts[..])
+    let (Reads::Under(Under { txn, wait, own, modes }), [part]) =
+        (statement.reads(), &scan.parts[..])
     else {
         return Ok(None);
     };
     let (table, key) = (&scan.table, &part.ranges[0]);
     txn.planned_under(table.id, table.version)?;
-    let locked = txn.row_for_update(part.tablet.id, (table.id, table.version), key, *wait).await?;
+    let mode = modes.of(table).unwrap_or(RowLock::Update);
+    let locked =
+        txn.row_for_update(part.tablet.id, (table.id, table.version), key, mode, *wait).await?;
     let Some((at, stored)) = locked else { return Ok(None) };
     statement.saw(table.id, at);
     let own = own.get(&key.start)?.as_ref().map(row_of);

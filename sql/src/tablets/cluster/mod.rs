@@ -352,7 +352,7 @@ async fn open_view(
     };
     let hull = KeyRange { start: first.start.clone(), end: last.end.clone() };
     let (read, leased) = match access {
-        Access::At(at) => (node.open_read(tablet, at, &hull).await?, None),
+        Access::At(at) => (node.open_ranges(tablet, at, ranges).await?, None),
         Access::Stale(at) => (node.open_stale(tablet, at, &hull).await?, None),
         Access::Locked(lock) => (node.open_locked(tablet, lock, ranges.to_vec()).await?, None),
         Access::Leased(at) => {
@@ -425,6 +425,10 @@ impl ClusterTablets {
 impl Tablets for ClusterTablets {
     fn env(&self) -> &Env {
         self.node.env()
+    }
+
+    fn node(&self) -> Option<&Arc<Node>> {
+        Some(&self.node)
     }
 
     fn now(&self) -> TtInterval {

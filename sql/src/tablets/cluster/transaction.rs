@@ -7,8 +7,8 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, Mode,
-    OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, LockMode,
+    Mode, OwnWrites, Row, RowLock, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::{ClusterTablets, keyed};
@@ -28,7 +28,7 @@ impl ClusterTransaction {
         &self,
         tablet: TabletId,
         fragment: Fragment,
-        mode: Mode,
+        mode: LockMode,
         wait: Wait,
     ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
         Box::pin(async move {
@@ -41,14 +41,14 @@ impl ClusterTransaction {
                 self.inner.check_leased_reads().await?;
                 return Ok(read);
             }
-            let noted = &self.inner.read_ranges();
+            let noted = &self.inner.read_ranges().map(|it| it.of_columns(mode.reads()));
             let read = |access| {
                 let fragment = Fragment { access, ..fragment.clone() };
                 async move {
                     Ok((self.tablets.fragment_noted(tablet, &fragment, noted.as_ref()).await?, ()))
                 }
             };
-            Ok(self.under_lock(tablet, mode, wait, read).await?.0)
+            Ok(self.under_lock(tablet, &fragment.ranges, mode, wait, read).await?.0)
         })
     }
 
@@ -56,11 +56,13 @@ impl ClusterTransaction {
     async fn under_lock<T, F: Future<Output = Result<(FragmentRead, T), ReadError>>>(
         &self,
         tablet: TabletId,
-        mode: Mode,
+        ranges: &[KeyRange],
+        mode: LockMode,
         wait: Wait,
         attempt: impl Fn(Access) -> F,
     ) -> Result<(FragmentRead, T), ReadError> {
-        let locking = self.inner.locking(tablet, mode, wait)?;
+        let mut locking = self.inner.request_locks(tablet, mode, wait)?;
+        locking.cover(ranges.iter().cloned());
         if self.inner.read_ranges().is_some() {
             // A sequenced transaction reads a snapshot, and waits for no lock.
             let (read, found) =
@@ -75,7 +77,7 @@ impl ClusterTransaction {
             // The earlier attempts count as time spent waiting.
             let waited = locking.waited();
             match attempt(Access::Locked(locking.lock())).await {
-                Err(ReadError::Txn(error)) if locking.goes_on(&error) => {}
+                Err(ReadError::Txn(error)) => self.inner.retry_after(&locking, error)?,
                 Err(error) => return Err(error),
                 Ok((mut read, found)) => {
                     read.visit.lock_wait += waited;
@@ -93,6 +95,10 @@ impl ClusterTransaction {
 
 #[async_impl]
 impl Transaction for ClusterTransaction {
+    fn in_cluster(&self) -> Option<&meridian_txn::Transaction> {
+        Some(&self.inner)
+    }
+
     fn age(&self) -> Age {
         self.inner.age()
     }
@@ -206,6 +212,16 @@ impl Transaction for ClusterTransaction {
         mode: Mode,
         wait: Wait,
     ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_locked(tablet, fragment, mode.into(), wait)
+    }
+
+    fn fragment_locked(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+        mode: LockMode,
+        wait: Wait,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
         self.read_locked(tablet, fragment, mode, wait)
     }
 
@@ -214,6 +230,7 @@ impl Transaction for ClusterTransaction {
         tablet: TabletId,
         planned: (u64, u64),
         key: &KeyRange,
+        mode: RowLock,
         wait: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
         if key.start.len() > keyed::MOST_BYTES {
@@ -223,7 +240,8 @@ impl Transaction for ClusterTransaction {
             keyed::Request::for_update(tablet, planned, key.clone(), access)
                 .at_leader(&self.tablets.node)
         };
-        let (read, row) = self.under_lock(tablet, Mode::Update, wait, read).await?;
+        let (read, row) =
+            self.under_lock(tablet, std::slice::from_ref(key), mode.into(), wait, read).await?;
         if let Some(noted) = self.inner.read_ranges() {
             noted.add([key.clone()]);
         }

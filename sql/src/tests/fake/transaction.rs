@@ -10,7 +10,7 @@ use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitReport, Mode, ReadAt, ReadSet,
-    Row, SYSTEM_TABLET, Savepoint, TabletDescriptor, TxnError, Visits, Wait, WriteBuffer,
+    Row, RowLock, SYSTEM_TABLET, Savepoint, TabletDescriptor, TxnError, Visits, Wait, WriteBuffer,
     WriteRequest, row_of,
 };
 
@@ -124,6 +124,7 @@ impl Transaction for FakeTransaction {
         tablet: TabletId,
         (table, version): (u64, u64),
         key: &KeyRange,
+        _: RowLock,
         _: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
         let state = self.tablets.lock();
