@@ -21,6 +21,7 @@ use crate::commands::setup::init::InitArgs;
 use crate::commands::sim::SimArgs;
 pub use crate::commands::status::StatusArgs;
 use crate::commands::workload::WorkloadCommand;
+pub use crate::concurrency_args::ConcurrencyArgs;
 
 const ABOUT: &str = "Meridian: a small Spanner that speaks PostgreSQL";
 
@@ -154,6 +155,8 @@ pub struct Invocation {
     pub clock_offset: Duration,
     /// The further options of `lab compare`.
     pub clients: ClientArgs,
+    /// The further options of `demo` and `start`.
+    pub concurrency: ConcurrencyArgs,
 }
 
 impl Invocation {
@@ -171,7 +174,11 @@ impl Invocation {
             let about = node.get_about().cloned().unwrap_or_default();
             RepairCommand::augment_subcommands(node).about(about)
         };
-        let matches = Cli::command()
+        let matches = ConcurrencyArgs::augment_args(Cli::command())
+            .mut_subcommands(|it| match it.get_name() {
+                "demo" | "start" => ConcurrencyArgs::augment_args(it),
+                _ => it,
+            })
             .mut_subcommand("node", with_repairs)
             .mut_subcommand("start", |start| start.arg(offset))
             .mut_subcommand("lab", |lab| {
@@ -202,10 +209,16 @@ impl Invocation {
         };
         let clock_offset =
             matches.subcommand_matches("start").and_then(|start| start.get_one("clock-offset"));
+        let cluster = match matches.subcommand() {
+            Some(("demo" | "start", own)) => own,
+            _ => &matches,
+        };
         Self {
             command: command.unwrap_or_else(|error| error.exit()),
             clock_offset: clock_offset.copied().unwrap_or_default(),
             clients: clients.unwrap_or_default(),
+            concurrency: ConcurrencyArgs::from_arg_matches(cluster)
+                .unwrap_or_else(|error| error.exit()),
         }
     }
 }

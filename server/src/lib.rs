@@ -6,6 +6,7 @@ pub mod allocator;
 pub mod cli;
 pub mod commands;
 mod compat;
+mod concurrency_args;
 mod parallel;
 mod table;
 

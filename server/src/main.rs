@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::Either;
 use meridian_server::cli::{
-    Command, DemoArgs, Invocation, LabCommand, NodeCommand, StartArgs, StatusArgs,
+    Command, ConcurrencyArgs, DemoArgs, Invocation, LabCommand, NodeCommand, StartArgs, StatusArgs,
 };
 use meridian_server::commands::decommission::{self};
 use meridian_server::commands::demo::config::DemoConfig;
@@ -20,8 +20,6 @@ use meridian_server::commands::setup::{add, init};
 use meridian_server::commands::sim::{self, SimArgs};
 use meridian_server::commands::workload::{self, WorkloadCommand};
 use meridian_server::commands::{demo, recover, start, status};
-use meridian_server_node::process::RunOptions;
-
 use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
@@ -31,9 +29,9 @@ use tracing_subscriber::EnvFilter;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Invocation { command, clock_offset, clients, .. } = Invocation::parse();
+    let Invocation { command, clock_offset, clients, concurrency, .. } = Invocation::parse();
     let done = match command {
-        Either::Left(command) => run_command(command, clock_offset, clients),
+        Either::Left(command) => run_command(command, clock_offset, clients, concurrency),
         Either::Right(repair) => run_node_command(recover::run(repair)),
     };
     match done {
@@ -52,13 +50,14 @@ fn run_command(
     command: Command,
     clock_offset: Duration,
     clients: compare::ClientArgs,
+    concurrency: ConcurrencyArgs,
 ) -> Result<(), Failure> {
     match command {
-        Command::Demo(args) => run_demo(*args),
+        Command::Demo(args) => run_demo(*args, concurrency),
         Command::Init(args) => {
             init::run(&args).map_err(|error| Failure::new(error, None::<String>))
         }
-        Command::Start(args) => run_start(args, clock_offset),
+        Command::Start(args) => run_start(args, clock_offset, concurrency),
         Command::Node(NodeCommand::Add(args)) => {
             add::run(&args).map_err(|error| Failure::new(error, None::<String>))
         }
@@ -92,22 +91,27 @@ impl Failure {
     }
 }
 
-fn run_demo(args: DemoArgs) -> Result<(), Failure> {
+fn run_demo(args: DemoArgs, concurrency: ConcurrencyArgs) -> Result<(), Failure> {
     log_to_stderr(args.log.as_deref())?;
-    let options = args.run_options();
+    let mut options = args.run_options();
+    concurrency.apply(&mut options.concurrency);
     let config = DemoConfig::from_args(args).map_err(|error| Failure::new(&error, error.hint()))?;
     serve(|computing| demo::run_with(config, options, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
-fn run_start(args: StartArgs, clock_offset: Duration) -> Result<(), Failure> {
-    let mut config = StartConfig::load(&args.config)
+fn run_start(
+    args: StartArgs,
+    clock_offset: Duration,
+    concurrency: ConcurrencyArgs,
+) -> Result<(), Failure> {
+    let (mut config, mut options) = StartConfig::load_with_options(&args.config)
         .map_err(|error| Failure::new(error, Some("The folder examples has commented samples.")))?;
     log_to_stderr(args.log.as_deref().or(config.log.as_deref()))?;
     if let Some(http) = &args.http {
         config.http = http.address().map(ToString::to_string);
     }
-    let mut options = RunOptions::default();
+    concurrency.apply(&mut options.concurrency);
     (options.join, options.clock_offset) =
         (args.join.as_ref().map(ToString::to_string), clock_offset);
     serve(|computing| start::run_with(config, options, computing))?

@@ -8,7 +8,7 @@ use meridian_server_harness::clients::SessionClient;
 use meridian_server_node::cluster::{Cluster, ClusterOptions};
 use meridian_sql::SessionParameters;
 use meridian_truetime::World;
-use meridian_txn::CommitProtocol;
+use meridian_txn::{CommitProtocol, ConcurrencyOptions};
 
 /// A cluster with one node for each region of a shipped topology, disks in memory, right clocks
 /// with a constant uncertainty.
@@ -29,11 +29,25 @@ pub async fn start_with(
     epsilon: Duration,
     protocol: CommitProtocol,
 ) -> Arc<Cluster> {
+    start_with_concurrency(world, topology, epsilon, protocol, ConcurrencyOptions::default()).await
+}
+
+/// The same with other isolation levels or another lock policy.
+///
+/// # Panics
+/// When it doesn't start.
+pub async fn start_with_concurrency(
+    world: World,
+    topology: &str,
+    epsilon: Duration,
+    protocol: CommitProtocol,
+    concurrency: ConcurrencyOptions,
+) -> Arc<Cluster> {
     let topology = Topology::load(topology).expect("a shipped topology");
     let nodes = topology.regions().len();
     let options =
         ClusterOptions { protocol, ..ClusterOptions::in_memory(topology, nodes, epsilon) };
-    Cluster::start(world, options).await.expect("the cluster starts")
+    Cluster::start_with(world, options, concurrency.into()).await.expect("the cluster starts")
 }
 
 /// A session on a node.

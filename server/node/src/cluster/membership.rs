@@ -98,6 +98,7 @@ impl Cluster {
         options.known = joined.or_else(|| heard().map(Arc::unwrap_or_clone));
         options.distances = topology.regions().iter().enumerate().map(distance).collect();
         (options.policy, options.safeguards) = (self.policy, self.safeguards);
+        options.concurrency = self.concurrency;
         options
     }
 

@@ -27,8 +27,8 @@ use meridian_truetime::{
     TrueTime, World,
 };
 use meridian_txn::{
-    CalvinOptions, CommitProtocol, Member, Membership, Node, NodeOptions, PlacementChange, Policy,
-    Safeguards, Sequencers, SplitOptions, TxnError,
+    CalvinOptions, CommitProtocol, ConcurrencyOptions, Member, Membership, Node, NodeOptions,
+    PlacementChange, Policy, Safeguards, Sequencers, SplitOptions, TxnError,
 };
 
 use crate::options::{DataPlace, NodeConfig};
@@ -84,6 +84,24 @@ impl ClusterOptions {
             partitions: 1,
             log_keep: None,
         }
+    }
+}
+
+/// Further settings of all nodes. They extend [`ClusterOptions`], whose released fields cannot grow.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeSettings {
+    /// Whether the cluster balances itself, and replaces the replicas of lost nodes.
+    pub policy: Policy,
+    /// Whether nodes check each other's folders and clocks.
+    pub safeguards: Safeguards,
+    /// The isolation levels and the lock policy.
+    pub concurrency: ConcurrencyOptions,
+}
+
+impl From<ConcurrencyOptions> for NodeSettings {
+    fn from(concurrency: ConcurrencyOptions) -> Self {
+        Self { concurrency, ..Self::default() }
     }
 }
 
@@ -196,6 +214,7 @@ pub struct Cluster {
     options: ClusterOptions,
     policy: Policy,
     safeguards: Safeguards,
+    concurrency: ConcurrencyOptions,
     checks_clocks: AtomicBool,
     network: SimulatedNetwork,
     /// Timers of the cluster's own, beside those of its nodes.
@@ -247,6 +266,20 @@ impl Cluster {
         policy: Policy,
         safeguards: Safeguards,
     ) -> Result<Arc<Self>, ClusterError> {
+        let settings = NodeSettings { policy, safeguards, ..NodeSettings::default() };
+        Self::start_with(world, options, settings).await
+    }
+
+    /// The same with all settings.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub async fn start_with(
+        world: World,
+        options: ClusterOptions,
+        settings: NodeSettings,
+    ) -> Result<Arc<Self>, ClusterError> {
+        let NodeSettings { policy, safeguards, concurrency } = settings;
         let network = SimulatedNetwork::new(&world, options.topology.clone());
         let mut slots = BTreeMap::new();
         for place in &options.nodes {
@@ -259,6 +292,7 @@ impl Cluster {
             options,
             policy,
             safeguards,
+            concurrency,
             checks_clocks: AtomicBool::new(safeguards == Safeguards::FoldersAndClocks),
             network,
             slots: Mutex::new(slots),
@@ -337,6 +371,12 @@ impl Cluster {
     #[must_use]
     pub fn options(&self) -> &ClusterOptions {
         &self.options
+    }
+
+    /// The isolation levels and the lock policy of its nodes.
+    #[must_use]
+    pub fn concurrency(&self) -> ConcurrencyOptions {
+        self.concurrency
     }
 
     /// The world that the cluster lives in.

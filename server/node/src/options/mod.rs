@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_truetime::MAX_EPSILON;
-use meridian_txn::CommitProtocol;
+use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, LockPolicy};
 
 /// Where a cluster's data is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +44,38 @@ pub fn fresh_seed() -> u64 {
 pub fn protocol(name: &str) -> Result<CommitProtocol, String> {
     CommitProtocol::named(name)
         .ok_or_else(|| "expected commit_wait, two_phase or calvin".to_owned())
+}
+
+/// Parses what SQL's isolation levels mean.
+///
+/// # Errors
+/// A message that lists the valid names.
+pub fn isolation(name: &str) -> Result<Isolation, String> {
+    one_of(Isolation::ALL, Isolation::name, name)
+}
+
+/// Parses the name of a lock policy.
+///
+/// # Errors
+/// A message that lists the valid names.
+pub fn lock_policy(name: &str) -> Result<LockPolicy, String> {
+    one_of(LockPolicy::ALL, LockPolicy::name, name)
+}
+
+fn one_of<T: Copy>(all: &[T], name_of: fn(T) -> &'static str, name: &str) -> Result<T, String> {
+    all.iter().copied().find(|it| name_of(*it) == name).ok_or_else(|| {
+        let names: Vec<_> = all.iter().copied().map(name_of).collect();
+        format!("expected {}", names.join(" or "))
+    })
+}
+
+/// Prints a warning if the protocol lacks the isolation levels that were asked for.
+pub fn warn_of_missing_levels(protocol: CommitProtocol, concurrency: ConcurrencyOptions) {
+    if protocol == CommitProtocol::Calvin && concurrency.isolation == Isolation::Postgres {
+        eprintln!(
+            "WARNING: calvin runs every isolation level as serializable, so COMMIT can still fail with 40001."
+        );
+    }
 }
 
 /// Parses a clock uncertainty.

@@ -17,6 +17,7 @@ use meridian_txn::{CalvinOptions, CommitProtocol, Member, PlacementChange, Polic
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
+use super::RunOptions;
 pub use super::security::SecurityConfig;
 use super::security::SecurityPart;
 use crate::options::{self, splits};
@@ -135,6 +136,8 @@ struct File {
     max_round_trip: Option<Duration>,
     log: Option<String>,
     protocol: Option<Spanned<String>>,
+    isolation: Option<Spanned<String>>,
+    lock_policy: Option<Spanned<String>>,
     epoch: Option<Spanned<String>>,
     partitions: Option<Spanned<usize>>,
     retention: Option<Spanned<String>>,
@@ -241,13 +244,21 @@ impl StartConfig {
     /// # Errors
     /// The first mistake.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        Self::load_with_options(path).map(|(config, _)| config)
+    }
+
+    /// The same, with the keys `isolation` and `lock_policy`, which belong to [`RunOptions`].
+    ///
+    /// # Errors
+    /// The first mistake.
+    pub fn load_with_options(path: &Path) -> Result<(Self, RunOptions), ConfigError> {
         let file = path.display().to_string();
         let text = text_file::read(path).map_err(|error| ConfigError {
             file: file.clone(),
             line: None,
             problem: format!("could not read the file: {error}"),
         })?;
-        Self::parse(&file, path.parent().unwrap_or(Path::new("")), &text)
+        Self::parse_with_options(&file, path.parent().unwrap_or(Path::new("")), &text)
     }
 
     /// Checks the text of a file in `folder`; `file` is its name in errors.
@@ -255,6 +266,14 @@ impl StartConfig {
     /// # Errors
     /// The first mistake.
     pub fn parse(file: &str, folder: &Path, text: &str) -> Result<Self, ConfigError> {
+        Self::parse_with_options(file, folder, text).map(|(config, _)| config)
+    }
+
+    fn parse_with_options(
+        file: &str,
+        folder: &Path,
+        text: &str,
+    ) -> Result<(Self, RunOptions), ConfigError> {
         let told = |(at, problem): Problem| ConfigError {
             file: file.to_owned(),
             line: at.map(|at| line_of(text, at)),
@@ -263,7 +282,8 @@ impl StartConfig {
         let parsed: File = toml::from_str(text)
             .map_err(|error| (error.span().map(|span| span.start), error.message().to_owned()))
             .map_err(told)?;
-        check(parsed, folder, text).map_err(told)
+        let options = check_run_options(&parsed).map_err(told)?;
+        Ok((check(parsed, folder, text).map_err(told)?, options))
     }
 
     /// This node's entry in the list.
@@ -415,6 +435,19 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         log: file.log,
         security: file.security.map(|part| part.load(id, folder)).transpose()?,
     })
+}
+
+fn check_run_options(file: &File) -> Result<RunOptions, Problem> {
+    let mut run = RunOptions::default();
+    if let Some(name) = &file.isolation {
+        run.concurrency.isolation =
+            options::isolation(name.get_ref()).map_err(|problem| at(name, problem))?;
+    }
+    if let Some(name) = &file.lock_policy {
+        run.concurrency.lock_policy =
+            options::lock_policy(name.get_ref()).map_err(|problem| at(name, problem))?;
+    }
+    Ok(run)
 }
 
 fn check_name(name: &Spanned<String>) -> Result<(), Problem> {

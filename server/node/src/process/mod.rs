@@ -40,7 +40,7 @@ use meridian_replication::net::grpc::NodeIdentity;
 use meridian_sql::SqlError;
 use meridian_storage::{FolderDisk, Identity, NodeId, StorageError};
 use meridian_truetime::{Env, EnvironmentExt, GuardedClock, SystemClock, World};
-use meridian_txn::{Node, TxnError};
+use meridian_txn::{ConcurrencyOptions, Node, TxnError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -164,7 +164,7 @@ pub async fn run_monitored(
     run_with(config, RunOptions { join, ..RunOptions::default() }, computing, monitor).await
 }
 
-/// What only the command line says.
+/// Further options of a node. They extend [`StartConfig`], whose released fields cannot grow.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RunOptions {
@@ -172,6 +172,8 @@ pub struct RunOptions {
     pub join: Option<String>,
     /// Added to the system clock, for a cluster that has stored timestamps in the future.
     pub clock_offset: Duration,
+    /// The isolation levels and the lock policy.
+    pub concurrency: ConcurrencyOptions,
 }
 
 /// The same as [`run_monitored`], with all options.
@@ -194,6 +196,7 @@ pub async fn run_with(
     {
         eprintln!("{warning}");
     }
+    crate::options::warn_of_missing_levels(config.protocol, options.concurrency);
     let process = open(config, options, peers, computing)?;
     let (shutdown, stopping) = watch::channel(false);
     let console = monitor(Monitored {
@@ -275,6 +278,7 @@ fn open(
         keeps_password: config.security.as_ref().is_some_and(SecurityConfig::password_came_with_ca),
         config: Arc::new(config),
         join: options.join,
+        concurrency: options.concurrency,
         started: clock.now().earliest,
         peers: peers.into_std()?,
         condition: Arc::default(),

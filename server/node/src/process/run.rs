@@ -9,7 +9,7 @@ use meridian_replication::{Failure, Timing};
 use meridian_sql::Engine;
 use meridian_storage::{Disk, FolderDisk, Health, NodeId, Storage, StorageOptions, completion};
 use meridian_truetime::{Env, EnvironmentExt, NodeEnvironment, Timestamp, TrueTime, World};
-use meridian_txn::{Membership, Node, NodeOptions};
+use meridian_txn::{ConcurrencyOptions, Membership, Node, NodeOptions};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -26,6 +26,7 @@ pub(super) struct Process {
     pub config: Arc<StartConfig>,
     /// The address of a member that is to add this node.
     pub join: Option<String>,
+    pub concurrency: ConcurrencyOptions,
     /// Whether the initial password must not replace an earlier one.
     pub keeps_password: bool,
     pub world: World,
@@ -190,8 +191,9 @@ impl Run {
         let started = match Membership::stored(&storage.data.snapshot()?) {
             Ok(stored) => {
                 let (voters, membership) = find_cluster(process, &peers, stored, &env).await?;
-                Node::start_with(self.options(process, &voters, storage), peers.options(membership))
-                    .await
+                let mut cluster = peers.options(membership);
+                cluster.concurrency = process.concurrency;
+                Node::start_with(self.options(process, &voters, storage), cluster).await
             }
             Err(error) => Err(error),
         };

@@ -119,6 +119,7 @@ impl DemoArgs {
             policy: Policy { balance: self.balance, replace_after: None },
             checks_clocks: self.check_clocks,
             http: self.http.clone(),
+            ..RunOptions::default()
         }
     }
 }

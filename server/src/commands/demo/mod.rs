@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_server_console::{Collector, Console, HttpListener};
-use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions};
+use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions, NodeSettings};
 use meridian_server_node::console::{StopSignals, say};
-use meridian_server_node::options::{DataPlace, NodeConfig};
+use meridian_server_node::options::{DataPlace, NodeConfig, warn_of_missing_levels};
 use meridian_server_node::pg::{FrontEnd, Limits, NodeSource};
 use meridian_truetime::{ClockSettings, Env, EnvironmentExt, World};
-use meridian_txn::{Policy, Safeguards};
+use meridian_txn::{ConcurrencyOptions, Policy, Safeguards};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -87,6 +87,8 @@ pub struct RunOptions {
     pub checks_clocks: bool,
     /// Where the console is; by default on loopback. Its traces need the `meridian` binary.
     pub http: Option<HttpAddress>,
+    /// The isolation levels and the lock policy.
+    pub concurrency: ConcurrencyOptions,
 }
 
 /// The same as [`run`], with more options.
@@ -98,7 +100,8 @@ pub async fn run_with(
     options: RunOptions,
     computing: Handle,
 ) -> Result<(), DemoError> {
-    let RunOptions { policy, checks_clocks, http } = options;
+    let RunOptions { policy, checks_clocks, http, concurrency } = options;
+    warn_of_missing_levels(config.protocol, concurrency);
     let mut stop = StopSignals::new()?;
     let listeners = listen(&config.nodes).await?;
     let http = listen_for_http(http).await?;
@@ -110,13 +113,15 @@ pub async fn run_with(
     // when they are stopped. No node has the number 0.
     let env: Env = world.node(0);
     let options = cluster_options(&config);
-    let safeguards = match options.data {
+    let mut settings = NodeSettings::from(concurrency);
+    settings.policy = policy;
+    settings.safeguards = match options.data {
         _ if checks_clocks => Safeguards::FoldersAndClocks,
         DataPlace::Folder(_) => Safeguards::Folders,
         _ => Safeguards::Off,
     };
     let cluster = tokio::select! {
-        cluster = Cluster::start_guarded(world, options, policy, safeguards) => cluster?,
+        cluster = Cluster::start_with(world, options, settings) => cluster?,
         () = stop.next() => return Ok(()),
     };
 

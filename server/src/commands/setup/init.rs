@@ -13,6 +13,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::files::NewFiles;
 use super::{NewNode, SetupError, certificates, host, now, region, shell_word};
+use crate::cli::ConcurrencyArgs;
 
 /// The options of `meridian init`.
 #[derive(Clone, Debug, Args)]
@@ -39,6 +40,9 @@ pub struct InitArgs {
     /// How transactions commit: `commit_wait`, `two_phase` or `calvin`
     #[arg(long, value_name = "NAME", value_parser = options::protocol, default_value = "commit_wait")]
     pub protocol: CommitProtocol,
+    /// The isolation levels and the lock policy.
+    #[command(flatten)]
+    pub concurrency: ConcurrencyArgs,
 }
 
 impl InitArgs {
@@ -85,13 +89,10 @@ fn random_text<const N: usize>() -> Result<String, SetupError> {
     Ok(secret::<N>()?.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect())
 }
 
-fn configuration(
-    cluster: &str,
-    protocol: CommitProtocol,
-    node: &NewNode,
-    all: &[NewNode],
-) -> String {
-    let (id, protocol) = (node.id.get(), protocol.name());
+fn configuration(cluster: &str, args: &InitArgs, node: &NewNode, all: &[NewNode]) -> String {
+    let (id, protocol) = (node.id.get(), args.protocol.name());
+    let isolation = args.concurrency.isolation.unwrap_or_default().name();
+    let lock_policy = args.concurrency.lock_policy.unwrap_or_default().name();
     let list: String = all.iter().map(NewNode::entry).collect();
     format!(
         r#"# Paths are relative to this file. docs/configuration.md describes all keys.
@@ -99,6 +100,8 @@ cluster = "{cluster}"
 node = {id}
 data_dir = "data/node{id}"
 protocol = "{protocol}"
+isolation = "{isolation}"
+lock_policy = "{lock_policy}"
 
 [security]
 ca = "ca.crt"
@@ -128,7 +131,7 @@ pub fn run(args: &InitArgs) -> Result<(), SetupError> {
     let (mut files, authority) = (NewFiles::new(folder), certificates::new_authority(now())?);
     let cluster = format!("meridian-{}", random_text::<8>()?);
     for node in &nodes {
-        files.add(&node.file("toml"), configuration(&cluster, args.protocol, node, &nodes));
+        files.add(&node.file("toml"), configuration(&cluster, args, node, &nodes));
         node.certify(&authority.key, &mut files)?;
     }
     let verifier = Verifier::issued_with(&password, authority.certificate.trim().as_bytes());
