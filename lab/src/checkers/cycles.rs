@@ -3,23 +3,30 @@
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::DiGraph;
 
-use super::graph::{Graph, PROCESS, READ_WRITE, REAL_TIME, WRITE_READ, WRITE_WRITE};
+use super::graph::{Graph, PROCESS, READ_WRITE, REAL_TIME, WRITE_READ, WRITE_WRITE, Why};
 use super::search::{Path, Search, Wanted};
-use super::{Cycle, Kind, Level, Ties};
+use super::{Cycle, Isolation, Kind, Order, Promise, Ties};
+use crate::histories::{Operation, Status};
+
+const G0: Wanted = Wanted { first: WRITE_WRITE, rest: WRITE_WRITE, apart: false };
+const G1C: Wanted = Wanted { first: WRITE_READ, rest: WRITE_WRITE | WRITE_READ, apart: false };
+pub(super) const G_SINGLE: Wanted = Wanted { first: READ_WRITE, ..G1C };
+pub(super) const G2_ITEM: Wanted = Wanted { rest: G1C.rest | READ_WRITE, ..G_SINGLE };
+const G_NONADJACENT: Wanted = Wanted { apart: true, ..G2_ITEM };
 
 /// What is looked for, in this order: each may rely on there being none of those before. Where a
 /// search is given up, a cycle that is found later is called what it is by its edges.
-const WANTED: [Wanted; 5] = [
-    Wanted { first: WRITE_WRITE, rest: WRITE_WRITE, apart: false },
-    Wanted { first: WRITE_READ, rest: WRITE_WRITE | WRITE_READ, apart: false },
-    Wanted { first: READ_WRITE, rest: WRITE_WRITE | WRITE_READ, apart: false },
-    Wanted { first: READ_WRITE, rest: WRITE_WRITE | WRITE_READ | READ_WRITE, apart: true },
-    Wanted { first: READ_WRITE, rest: WRITE_WRITE | WRITE_READ | READ_WRITE, apart: false },
-];
+fn forbidden(isolation: Isolation) -> &'static [Wanted] {
+    match isolation {
+        Isolation::ReadCommitted => &[G0, G1C],
+        Isolation::Snapshot => &[G0, G1C, G_SINGLE, G_NONADJACENT],
+        Isolation::Serializable => &[G0, G1C, G_SINGLE, G_NONADJACENT, G2_ITEM],
+    }
+}
 
-/// One cycle for each set of transactions that can't be put in an order: the shortest of the worst
-/// kind.
-pub(super) fn find(graph: &Graph, level: Level) -> Vec<Path> {
+/// For each set of transactions that can't be put in an order, the shortest forbidden cycle of the
+/// worst kind.
+pub(super) fn find(graph: &Graph, promise: Promise) -> Vec<Path> {
     let all = WRITE_WRITE | WRITE_READ | READ_WRITE | PROCESS | REAL_TIME;
     let tangles = components(graph, all);
     let mut found: Vec<Option<Path>> = vec![None; graph.0.len()];
@@ -27,10 +34,10 @@ pub(super) fn find(graph: &Graph, level: Level) -> Vec<Path> {
     if tangled.is_empty() {
         return Vec::new();
     }
-    let times = [(Level::Serializable, 0), (Level::StrongSession, PROCESS)];
-    let times = times.into_iter().chain([(Level::StrictSerializable, PROCESS | REAL_TIME)]);
-    for (_, time) in times.filter(|(needs, _)| *needs <= level) {
-        for wanted in WANTED {
+    let times =
+        [(Order::None, 0), (Order::Session, PROCESS), (Order::RealTime, PROCESS | REAL_TIME)];
+    for (_, time) in times.into_iter().filter(|(needs, _)| *needs <= promise.order) {
+        for &wanted in forbidden(promise.isolation) {
             let wanted = Wanted { rest: wanted.rest | time, ..wanted };
             let components = components(graph, wanted.first | wanted.rest);
             let mut search = Search::new(graph, &components, wanted);
@@ -42,11 +49,29 @@ pub(super) fn find(graph: &Graph, level: Level) -> Vec<Path> {
             }
         }
     }
-    tangled.retain(|members| found[tangles[members[0]]].is_none());
+    let forbids_all = promise.isolation == Isolation::Serializable;
+    tangled.retain(|members| forbids_all && found[tangles[members[0]]].is_none());
     let any = Wanted { first: all, rest: all, apart: false };
     let mut search = Search::new(graph, &tangles, any);
     found.extend(tangled.iter().map(|members| search.through(members[0], usize::MAX)));
     found.into_iter().flatten().collect()
+}
+
+/// Reads that miss the next write, although the order puts the writer before the reader. These are the
+/// G-single cycles that READ COMMITTED forbids.
+pub(super) fn stale_reads<T>(history: &[Operation<T>], graph: &Graph, order: Order) -> Vec<Path> {
+    let stale = |reader: usize, &(writer, why): &(usize, Why)| {
+        let (read, write) = (&history[reader], &history[writer]);
+        let (needs, tie) = match read.process == write.process {
+            true => (Order::Session, Why::Process),
+            false => (Order::RealTime, Why::RealTime),
+        };
+        let had_ended = write.status == Status::Ok && write.completed < read.invoked;
+        (why.kind() == READ_WRITE && had_ended && needs <= order)
+            .then(|| vec![(reader, why), (writer, tie)])
+    };
+    let readers = graph.0.iter().enumerate();
+    readers.filter_map(|(reader, edges)| edges.iter().find_map(|it| stale(reader, it))).collect()
 }
 
 /// What a cycle is called, by its edges.
@@ -81,7 +106,7 @@ fn members(components: &[usize]) -> Vec<Vec<usize>> {
 
 /// The strongly connected component of each node, over edges of these kinds. Kosaraju's algorithm
 /// is the one that petgraph runs without recursion, which long histories need.
-fn components(graph: &Graph, kinds: u8) -> Vec<usize> {
+pub(super) fn components(graph: &Graph, kinds: u8) -> Vec<usize> {
     let mut selected = DiGraph::<(), (), usize>::default();
     let nodes: Vec<_> = graph.0.iter().map(|_| selected.add_node(())).collect();
     for (from, edges) in nodes.iter().zip(&graph.0) {

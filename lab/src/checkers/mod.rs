@@ -44,6 +44,13 @@
 //! isolation rules out all of these), and G2-item what is left, such as write skew. Some things are
 //! wrong without any cycle: [`Kind`] lists them.
 //!
+//! # Weaker levels
+//!
+//! A [`Promise`] has two parts. Its [`Order`] selects the process and real-time edges, and its
+//! [`Isolation`] the forbidden cycles. The other cycles are counted ([`Permitted`]). At READ COMMITTED a
+//! list may also grow between two reads of one transaction. It must not shrink, and a read must not miss
+//! a transaction that the order puts before its own.
+//!
 //! # What isn't known
 //!
 //! A transaction whose client was not told how it ended may have happened or not. If anybody who
@@ -64,6 +71,8 @@ mod cycles;
 mod explain;
 mod graph;
 mod leases;
+mod permitted;
+mod promise;
 mod registers;
 mod search;
 #[cfg(test)]
@@ -80,9 +89,12 @@ use graph::Graph;
 use versions::Versions;
 
 pub use leases::{Lease, leases};
+pub use permitted::Permitted;
+pub use promise::{Isolation, Order, Promise};
+pub(crate) use registers::check_registers;
 pub use registers::registers;
 
-/// What a database promises, the stronger the greater.
+/// The serializable [`Promise`]s, the stronger the greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Transactions could have run one after the other.
@@ -219,16 +231,43 @@ pub fn list_append(
     history: &[Operation<Vec<Step>>],
     level: Level,
 ) -> Result<Vec<Anomaly>, Ambiguous> {
-    let mut versions = Versions::of(history)?;
-    let mut anomalies = std::mem::take(&mut versions.anomalies);
-    anomalies.extend(tangles(history, &Graph::of(history, &versions, level), level));
-    anomalies.sort_by_key(|anomaly| anomaly.kind);
-    Ok(anomalies)
+    Ok(check_lists(history, level.into())?.0)
 }
 
-/// The transactions that can't be put in an order.
-fn tangles<S: Told>(history: &[Operation<Vec<S>>], graph: &Graph, level: Level) -> Vec<Anomaly> {
-    let paths = cycles::find(graph, level).into_iter().map(|path| {
+/// The anomalies that a promise forbids, and the counts of those that it permits.
+pub(crate) type Findings = (Vec<Anomaly>, Permitted);
+
+pub(crate) fn check_lists(
+    history: &[Operation<Vec<Step>>],
+    promise: Promise,
+) -> Result<Findings, Ambiguous> {
+    let mut versions = Versions::of(history, promise.isolation)?;
+    let mut anomalies = std::mem::take(&mut versions.anomalies);
+    let graph = Graph::of(history, &versions, promise.order.level());
+    anomalies.extend(tangles(history, &graph, promise));
+    anomalies.sort_by_key(|anomaly| anomaly.kind);
+    Ok((anomalies, Permitted::count(&graph, promise.isolation)))
+}
+
+/// Puts the violations into words.
+pub(crate) fn describe(findings: Result<Findings, Ambiguous>) -> (Vec<String>, Permitted) {
+    match findings {
+        Ok((found, permitted)) => (found.iter().map(ToString::to_string).collect(), permitted),
+        Err(ambiguous) => (vec![ambiguous.to_string()], Permitted::default()),
+    }
+}
+
+/// The cycles that a promise forbids.
+fn tangles<S: Told>(
+    history: &[Operation<Vec<S>>],
+    graph: &Graph,
+    promise: Promise,
+) -> Vec<Anomaly> {
+    let mut paths = cycles::find(graph, promise);
+    if promise.isolation == Isolation::ReadCommitted {
+        paths.extend(cycles::stale_reads(history, graph, promise.order));
+    }
+    let paths = paths.into_iter().map(|path| {
         let transactions: Vec<_> = path.iter().map(|(transaction, _)| *transaction).collect();
         let reason = explain::cycle::<S>(&path);
         Anomaly::new(history, cycles::name(&path), &transactions, &reason)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Ambiguous, Anomaly, Kind, explain};
+use super::{Ambiguous, Anomaly, Isolation, Kind, explain};
 use crate::histories::lists::{Element, Key, Step};
 use crate::histories::{Operation, Status};
 
@@ -45,7 +45,10 @@ pub(super) struct Versions<'h> {
 }
 
 impl<'h> Versions<'h> {
-    pub fn of(history: &'h [Operation<Vec<Step>>]) -> Result<Self, Ambiguous> {
+    pub fn of(
+        history: &'h [Operation<Vec<Step>>],
+        isolation: Isolation,
+    ) -> Result<Self, Ambiguous> {
         let mut versions = Self {
             history,
             appends: appends(history)?,
@@ -66,7 +69,7 @@ impl<'h> Versions<'h> {
         versions.expect_no_duplicates();
         for reader in 0..history.len() {
             if versions.committed[reader] {
-                versions.look_inside(reader);
+                versions.look_inside(reader, isolation);
             }
         }
         Ok(versions)
@@ -136,8 +139,8 @@ impl<'h> Versions<'h> {
 
     /// Compares a transaction's reads with its own earlier steps, and keeps what it found of
     /// others.
-    fn look_inside(&mut self, reader: usize) {
-        /// What is known of a list: how it was last read, and what was appended since.
+    fn look_inside(&mut self, reader: usize, isolation: Isolation) {
+        /// What is known of a list: what others had appended at the last read, and the own appends.
         type Known<'h> = (Option<&'h [Element]>, Vec<Element>);
         let mut lists: BTreeMap<Key, Known<'h>> = BTreeMap::new();
         for step in &self.history[reader].value {
@@ -146,21 +149,25 @@ impl<'h> Versions<'h> {
                 Step::Read(_, None) => {}
                 Step::Read(key, Some(list)) => {
                     let (before, own) = lists.entry(*key).or_default();
-                    let fits = list.ends_with(own)
-                        && before.is_none_or(|before| list[..list.len() - own.len()] == *before);
                     let others = &list[..list.len().saturating_sub(own.len())];
-                    if !fits || self.writer(*key, others.last()) == Some(reader) && before.is_none()
+                    let repeats = before.is_none_or(|before| match isolation {
+                        Isolation::ReadCommitted => others.starts_with(before),
+                        _ => others == before,
+                    });
+                    if !repeats
+                        || !list.ends_with(own)
+                        || self.writer(*key, others.last()) == Some(reader)
                     {
-                        let text = format!("T1 does not read its own append to list {key}");
+                        let text =
+                            format!("T1 contradicts its own read of list {key}, or its own append");
                         let anomaly = Anomaly::new(self.history, Kind::Internal, &[reader], &text);
                         self.anomalies.push(anomaly);
                         return;
                     }
-                    if before.is_none() {
+                    if before.replace(others) != Some(others) {
                         self.found.push(Found { reader, key: *key, list: others });
                         self.expect_final(reader, *key, others.last());
                     }
-                    (*before, *own) = (Some(list.as_slice()), Vec::new());
                 }
             }
         }

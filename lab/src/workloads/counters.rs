@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below, commit};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories;
 use crate::histories::{Operation, Status};
@@ -64,6 +64,10 @@ impl Workload for Counters {
 
     fn name(&self) -> &'static str {
         "counters"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
     }
 
     fn schema(&self) -> Vec<String> {

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use super::recorder::{Failure, Workload, below, commit};
-use crate::checkers::Level;
+use super::recorder::{Failure, UNIQUE_VIOLATION, Workload, below, commit};
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories::{Operation, Status};
 
@@ -103,6 +103,15 @@ impl Workload for Families {
 
     fn name(&self) -> &'static str {
         "families"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
+    }
+
+    /// Two clients can both find that a row is missing, and insert it.
+    fn provokes(&self, sqlstate: &str, isolation: Isolation) -> bool {
+        sqlstate == UNIQUE_VIOLATION && isolation < Isolation::Serializable
     }
 
     fn schema(&self) -> Vec<String> {

@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories;
 use crate::histories::{Operation, Status};
@@ -76,6 +76,10 @@ impl Workload for Inserts {
 
     fn name(&self) -> &'static str {
         "inserts"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
     }
 
     fn schema(&self) -> Vec<String> {

@@ -2,16 +2,22 @@
 //! seconds, in which a few clients run a few hundred operations.
 
 pub mod bank;
+mod columns;
 pub mod counters;
 mod definitions;
 pub mod families;
 pub mod global;
+mod increments;
 pub mod index;
 pub mod inserts;
 pub mod list_append;
+mod locks;
 pub mod mixed;
+mod moves;
+mod queue;
 mod races;
 pub mod recorder;
+mod references;
 pub mod registers;
 mod savepoints;
 pub mod sets;
@@ -24,6 +30,7 @@ pub mod write_skew;
 use std::sync::Arc;
 
 use self::bank::Bank;
+use self::columns::Columns;
 use self::counters::Counters;
 use self::definitions::Definitions;
 use self::families::Families;
@@ -31,7 +38,11 @@ use self::global::Global;
 use self::index::Index;
 use self::inserts::Inserts;
 use self::list_append::ListAppend;
+use self::locks::Locks;
+use self::moves::Moves;
+use self::queue::Queue;
 use self::races::Races;
+use self::references::References;
 use self::registers::Registers;
 use self::savepoints::Savepoints;
 use self::sets::Sets;
@@ -40,12 +51,14 @@ use self::tables::Tables;
 use self::timestamps::Timestamps;
 use self::trial::{Trial, trial};
 use self::write_skew::WriteSkew;
+use crate::checkers::Isolation;
 
 /// Makes a trial, with parameters that follow from a number.
 type Make = fn(u64) -> Arc<dyn Trial>;
 
-const ALL: [(&str, Make); 17] = [
+const ALL: [(&str, Make); 22] = [
     ("bank", |chance| trial(Bank::new(1 + chance % 3, 4 + chance / 3 % 4))),
+    ("columns", |seed| trial(Columns::new(1 + seed % 3))),
     ("constraints", |seed| trial(Races::constraints(seed))),
     ("counters", |chance| trial(Counters { counters: 2 + chance % 4 })),
     ("definitions", |seed| trial(Definitions::new(seed))),
@@ -55,6 +68,10 @@ const ALL: [(&str, Make); 17] = [
     ("index", |chance| trial(Index::new(2 + chance % 5, 2 + chance / 5 % 3))),
     ("inserts", |chance| trial(Inserts::new(2 + chance % 4))),
     ("lists", |chance| trial(ListAppend::new(1 + chance % 3, 3 + chance / 3 % 4, 20))),
+    ("locks", |seed| trial(Locks::new(3 + seed % 4, seed.is_multiple_of(3)))),
+    ("moves", |seed| trial(Moves::new(2 + seed % 3, seed.is_multiple_of(2)))),
+    ("queue", |seed| trial(Queue::new(1 + seed % 3))),
+    ("references", |seed| trial(References::new(seed))),
     ("registers", |chance| trial(Registers::new(1 + chance % 3, 2 + chance / 3 % 4, 10))),
     ("savepoints", |seed| trial(Savepoints::new(2 + seed % 4))),
     ("sets", |chance| trial(Sets::new(2 + chance % 4))),
@@ -68,6 +85,12 @@ const ALL: [(&str, Make); 17] = [
 #[must_use]
 pub fn all() -> Vec<&'static str> {
     ALL.iter().map(|(name, _)| *name).collect()
+}
+
+/// The workloads whose invariants hold at an isolation level.
+#[must_use]
+pub fn holding_at(isolation: Isolation) -> Vec<&'static str> {
+    ALL.iter().filter(|(_, make)| make(0).needs() <= isolation).map(|(name, _)| *name).collect()
 }
 
 /// The workloads that run on a real server unless others are requested. The rest need serializable

@@ -8,9 +8,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::Serialize;
 
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level, Permitted, Promise};
 use crate::client::{Client, ClientError, Database, Environment, Outcome, Reply};
 use crate::histories::{Operation, Status};
+
+pub(super) const UNIQUE_VIOLATION: &str = "23505";
 
 /// Why an operation didn't succeed, and what that means for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +50,16 @@ pub trait Workload: Send + Sync {
     /// What it is called, in a word.
     fn name(&self) -> &'static str;
 
+    /// The weakest isolation level at which its invariant holds.
+    fn needs(&self) -> Isolation {
+        Isolation::Serializable
+    }
+
+    /// Whether its clients can cause this error in a correct database, conflicts aside.
+    fn provokes(&self, _sqlstate: &str, _isolation: Isolation) -> bool {
+        false
+    }
+
     /// The statements that create its tables and their first rows.
     fn schema(&self) -> Vec<String>;
 
@@ -73,6 +85,16 @@ pub trait Workload: Send + Sync {
     /// What is wrong with a history if the database promises that, in words. Nothing: as far as
     /// this workload can tell, the promise was kept.
     fn judge(&self, history: &[Operation<Self::Value>], level: Level) -> Vec<String>;
+
+    /// The violations of a promise that is at least what it [needs](Self::needs), and the anomalies
+    /// that the promise permits. By default, the invariant is the same at all those levels.
+    fn check(
+        &self,
+        history: &[Operation<Self::Value>],
+        promise: Promise,
+    ) -> (Vec<String>, Permitted) {
+        (self.judge(history, promise.order.level()), Permitted::default())
+    }
 
     /// The history in EDN, for Jepsen's own checkers, where they know such workloads.
     fn edn(&self, history: &[Operation<Self::Value>]) -> Option<String> {
@@ -228,6 +250,15 @@ pub async fn commit(client: &mut dyn Client) -> Result<(), Failure> {
         return Ok(());
     }
     Err(ClientError::new("25P02", "the transaction had failed before").into())
+}
+
+/// Commits a transaction block if its statements have succeeded.
+pub(super) async fn commit_after(
+    statements: Result<(), ClientError>,
+    client: &mut dyn Client,
+) -> Result<(), Failure> {
+    statements.map_err(Failure::before_commit)?;
+    commit(client).await
 }
 
 /// A table that isn't there, or wasn't at that time.

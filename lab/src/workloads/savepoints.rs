@@ -11,7 +11,7 @@ use async_trait::async_trait;
 
 use super::recorder::{Failure, Workload, below, commit, one_of, query_number};
 use super::registers::{self, INITIAL, Key, Step};
-use crate::checkers::Level;
+use crate::checkers::{self, Isolation, Level, Permitted, Promise};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories::Operation;
 
@@ -110,6 +110,10 @@ impl Workload for Savepoints {
         "savepoints"
     }
 
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
+    }
+
     fn schema(&self) -> Vec<String> {
         let rows: Vec<_> = (0..self.rows).map(|key| format!("({key}, {INITIAL})")).collect();
         vec![
@@ -144,6 +148,14 @@ impl Workload for Savepoints {
 
     fn judge(&self, history: &[Operation<Vec<Step>>], level: Level) -> Vec<String> {
         registers::violations(history, level)
+    }
+
+    fn check(
+        &self,
+        history: &[Operation<Vec<Step>>],
+        promise: Promise,
+    ) -> (Vec<String>, Permitted) {
+        checkers::describe(checkers::check_registers(history, promise))
     }
 
     fn edn(&self, history: &[Operation<Vec<Step>>]) -> Option<String> {

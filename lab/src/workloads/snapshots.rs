@@ -17,7 +17,7 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below, look_back};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment, Reply};
 use crate::commit::last_commit;
 use crate::histories::{Operation, Status};
@@ -171,6 +171,10 @@ impl Workload for Snapshots {
 
     fn name(&self) -> &'static str {
         "snapshots"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
     }
 
     fn schema(&self) -> Vec<String> {

@@ -16,12 +16,12 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment, Outcome};
 use crate::histories::Operation;
 
 /// Added to the 2ε by which two correct clocks can differ.
-const CLOCK_SLACK: Duration = Duration::from_millis(20);
+pub(super) const CLOCK_SLACK: Duration = Duration::from_millis(20);
 
 /// Whether a session knows all that was acknowledged to others.
 async fn knows_others(client: &mut dyn Client) -> Result<bool, ClientError> {
@@ -196,6 +196,10 @@ impl Workload for Tables {
 
     fn name(&self) -> &'static str {
         "tables"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
     }
 
     fn schema(&self) -> Vec<String> {

@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment};
 use crate::commit::last_commit;
 use crate::histories::{Operation, Status, nanos};
@@ -79,6 +79,10 @@ impl Workload for Timestamps {
 
     fn name(&self) -> &'static str {
         "timestamps"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
     }
 
     fn schema(&self) -> Vec<String> {

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 use super::recorder;
 use super::recorder::{Pace, Recorder, Workload};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level, Permitted, Promise};
 use crate::client::{ClientError, Database, Environment};
 use crate::histories;
 use crate::histories::Status;
@@ -28,7 +28,7 @@ pub struct Verdict {
     pub failed: usize,
     /// Of how many nobody knows.
     pub unknown: usize,
-    /// The errors by SQLSTATE: how many, and the first.
+    /// The errors that the workload does not provoke, by SQLSTATE: how many, and the first.
     pub errors: BTreeMap<String, (u64, ClientError)>,
     /// What must not be, in words.
     pub violations: Vec<String>,
@@ -39,6 +39,11 @@ pub struct Verdict {
 pub trait Trial: Send + Sync {
     /// See [`Workload::name`].
     fn name(&self) -> &'static str;
+
+    /// See [`Workload::needs`].
+    fn needs(&self) -> Isolation {
+        Isolation::Serializable
+    }
 
     /// See [`Workload::schema`].
     fn schema(&self) -> Vec<String>;
@@ -61,6 +66,17 @@ pub trait Trial: Send + Sync {
 
     /// Judges what was done.
     fn verdict(&self, level: Level) -> Verdict;
+
+    /// Checks the history against a promise, and counts the anomalies that it permits. If the promise
+    /// is weaker than the workload needs, these include every failure of its invariant.
+    fn check(&self, promise: Promise) -> (Verdict, Permitted) {
+        let (mut verdict, mut permitted) =
+            (self.verdict(promise.order.level()), Permitted::default());
+        if promise.isolation < self.needs() {
+            permitted.broken_invariants = std::mem::take(&mut verdict.violations).len() as u64;
+        }
+        (verdict, permitted)
+    }
 
     /// Writes the history as JSON lines.
     ///
@@ -101,6 +117,10 @@ impl<W: Workload> Trial for Recorded<W> {
         self.workload.name()
     }
 
+    fn needs(&self) -> Isolation {
+        self.workload.needs()
+    }
+
     fn schema(&self) -> Vec<String> {
         self.workload.schema()
     }
@@ -127,18 +147,28 @@ impl<W: Workload> Trial for Recorded<W> {
     }
 
     fn verdict(&self, level: Level) -> Verdict {
+        self.check(level.into()).0
+    }
+
+    fn check(&self, promise: Promise) -> (Verdict, Permitted) {
         let history = self.recorder.history();
         let count = |status| history.iter().filter(|one| one.status == status).count();
-        let errors = self.recorder.errors();
+        let mut errors = self.recorder.errors();
+        errors.retain(|sqlstate, _| !self.workload.provokes(sqlstate, promise.isolation));
         let corrupted = errors.get(DATA_CORRUPTED).map(|(_, first)| first.to_string());
-        let judged = self.workload.judge(&history, level);
-        Verdict {
+        let checked = promise.at(promise.isolation.max(self.needs()));
+        let (mut judged, mut permitted) = self.workload.check(&history, checked);
+        if checked != promise {
+            permitted.broken_invariants = std::mem::take(&mut judged).len() as u64;
+        }
+        let verdict = Verdict {
             ok: count(Status::Ok),
             failed: count(Status::Failed),
             unknown: count(Status::Unknown),
             errors,
             violations: corrupted.into_iter().chain(judged).collect(),
-        }
+        };
+        (verdict, permitted)
     }
 
     fn write(&self, to: &mut dyn Write) -> io::Result<()> {

@@ -40,7 +40,7 @@ mod tests;
 mod versions;
 
 use super::explain::Told;
-use super::{Ambiguous, Anomaly, Level, tangles};
+use super::{Ambiguous, Anomaly, Findings, Isolation, Level, Permitted, Promise, tangles};
 use crate::histories::Operation;
 use crate::histories::registers::Step;
 
@@ -66,10 +66,21 @@ pub fn registers(
     history: &[Operation<Vec<Step>>],
     level: Level,
 ) -> Result<Vec<Anomaly>, Ambiguous> {
+    Ok(check_registers(history, level.into())?.0)
+}
+
+/// Needs at least snapshot isolation, because chains rely on the absence of lost updates.
+pub(crate) fn check_registers(
+    history: &[Operation<Vec<Step>>],
+    promise: Promise,
+) -> Result<Findings, Ambiguous> {
     let mut versions = Versions::of(history)?;
     let mut anomalies = std::mem::take(&mut versions.anomalies);
-    let graph = order::graph(history, &versions, level);
-    anomalies.extend(tangles(history, &graph, level));
+    if promise.isolation < Isolation::Serializable {
+        anomalies.extend(versions.lost_updates());
+    }
+    let graph = order::graph(history, &versions, promise);
+    anomalies.extend(tangles(history, &graph, promise));
     anomalies.sort_by_key(|anomaly| anomaly.kind);
-    Ok(anomalies)
+    Ok((anomalies, Permitted::count(&graph, promise.isolation)))
 }

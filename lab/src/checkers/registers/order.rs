@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::versions::{Version, Versions};
-use crate::checkers::Level;
 use crate::checkers::graph::{Graph, Why};
+use crate::checkers::{Level, Promise};
 use crate::histories::registers::{INITIAL, Key, Step, Value};
 use crate::histories::{Operation, Status};
 
@@ -15,9 +15,9 @@ type Register = BTreeMap<Value, Version>;
 pub(super) fn graph(
     history: &[Operation<Vec<Step>>],
     versions: &Versions<'_>,
-    level: Level,
+    promise: Promise,
 ) -> Graph {
-    let mut graph = Graph::in_time(history, &versions.committed, level);
+    let mut graph = Graph::in_time(history, &versions.committed, promise.order.level());
     for (key, register) in &versions.registers {
         add_known(&mut graph, *key, register);
         let chains = chains(register);
@@ -28,7 +28,8 @@ pub(super) fn graph(
                 add_next(&mut graph, *key, (last, &register[&last]), (writer, chain[0]));
             }
         }
-        if level >= Level::StrictSerializable {
+        // These edges hide read-write dependencies, which snapshot isolation must tell apart.
+        if promise == Level::StrictSerializable.into() {
             add_passed(&mut graph, history, *key, register, later);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::checkers::{Ambiguous, Anomaly, Kind};
+use crate::checkers::{Ambiguous, Anomaly, Cycle, Kind, Ties};
 use crate::histories::registers::{INITIAL, Key, Step, Value};
 use crate::histories::{Operation, Status};
 
@@ -86,6 +86,21 @@ impl<'h> Versions<'h> {
                 }
             }
         }
+    }
+
+    /// Pairs of transactions that replaced the same version. Either order of their writes gives a
+    /// G-single cycle, but the graph has neither, so there they look like write skew.
+    pub fn lost_updates(&self) -> Vec<Anomaly> {
+        let (kind, mut lost) = (Kind::Cycle(Cycle::GSingle, Ties::Data), Vec::new());
+        for (key, register) in &self.registers {
+            for (value, version) in register {
+                if let [(first, _), (second, _), ..] = version.next[..] {
+                    let text = format!("both read {value} in {key} and replaced it");
+                    lost.push(Anomaly::new(self.history, kind, &[first, second], &text));
+                }
+            }
+        }
+        lost
     }
 
     fn report(&mut self, kind: Kind, transactions: &[usize], text: &str) {

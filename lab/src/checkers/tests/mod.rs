@@ -2,6 +2,7 @@
 
 mod examples;
 pub(super) mod random;
+mod weak_levels;
 mod witness;
 
 use std::time::Duration;

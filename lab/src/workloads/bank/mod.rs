@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories;
 use crate::histories::Operation;
@@ -107,6 +107,10 @@ impl Workload for Bank {
 
     fn name(&self) -> &'static str {
         "bank"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
     }
 
     fn schema(&self) -> Vec<String> {

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below, block, commit};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment, Reply};
 use crate::histories::Operation;
 
@@ -124,6 +124,10 @@ impl Workload for Index {
 
     fn name(&self) -> &'static str {
         "index"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
     }
 
     fn schema(&self) -> Vec<String> {

@@ -14,15 +14,17 @@ mod statements;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::recorder::{Failure, Workload, below, commit};
+use super::recorder::{Failure, UNIQUE_VIOLATION, Workload, below, commit};
+use super::tables::CLOCK_SLACK;
 use crate::checkers;
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level, Permitted, Promise};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories::{Operation, Status};
 
@@ -40,8 +42,8 @@ pub struct ListAppend {
     /// How many appends were begun, by slot.
     slots: Vec<AtomicU64>,
     next_element: AtomicU64,
-    /// Lists that are there: none ever goes.
-    there: Mutex<BTreeSet<Key>>,
+    /// Lists that exist, and from when every node's snapshots have them. None is ever deleted.
+    there: Mutex<BTreeMap<Key, Duration>>,
 }
 
 /// How a transaction is carried out.
@@ -99,7 +101,8 @@ impl ListAppend {
         let (slot, appended) = self.pick(environment, 1);
         let other = self.list(slot, appended);
         let there = self.there.lock().unwrap_or_else(PoisonError::into_inner);
-        let both = there.contains(&key) && there.contains(&other) && key != other;
+        let is_visible = |key| there.get(&key).is_some_and(|from| *from <= environment.now());
+        let both = is_visible(key) && is_visible(other) && key != other;
         if both && self.table(key) == self.table(other) {
             vec![first, Step::Append(other, element)]
         } else {
@@ -108,12 +111,16 @@ impl ListAppend {
     }
 
     /// Keeps in mind which lists are there.
-    fn learn(&self, steps: &[Step]) {
+    fn learn(&self, steps: &[Step], environment: &dyn Environment) {
         let keys = steps.iter().filter_map(|step| match step {
             Step::Append(key, _) => Some(*key),
             Step::Read(key, list) => list.as_ref().is_some_and(|l| !l.is_empty()).then_some(*key),
         });
-        self.there.lock().unwrap_or_else(PoisonError::into_inner).extend(keys);
+        let visible = environment.now() + 2 * environment.largest_epsilon() + CLOCK_SLACK;
+        let mut there = self.there.lock().unwrap_or_else(PoisonError::into_inner);
+        for key in keys {
+            there.entry(key).or_insert(visible);
+        }
     }
 
     /// The present list, or while it is short the one before.
@@ -168,6 +175,15 @@ impl Workload for ListAppend {
         "lists"
     }
 
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
+    }
+
+    /// Two clients can both find that a row is missing, and insert it.
+    fn provokes(&self, sqlstate: &str, isolation: Isolation) -> bool {
+        sqlstate == UNIQUE_VIOLATION && isolation < Isolation::Serializable
+    }
+
     fn schema(&self) -> Vec<String> {
         let create = |table| {
             format!("CREATE TABLE lists{table} (k int PRIMARY KEY, v text NOT NULL, drawn int)")
@@ -188,13 +204,13 @@ impl Workload for ListAppend {
         let (mut form, mut steps) = self.plan(environment);
         if form == Form::Call {
             let called = statements::call(client, &mut steps).await;
-            let result = called.map(|()| self.learn(&steps)).map_err(Failure::from);
+            let result = called.map(|()| self.learn(&steps, environment)).map_err(Failure::from);
             return (steps, result);
         }
         if form == Form::Alone {
             match self.alone(client, &mut steps).await {
                 Ok(true) => {
-                    self.learn(&steps);
+                    self.learn(&steps, environment);
                     return (steps, Ok(()));
                 }
                 Err(error) => return (steps, Err(error.into())),
@@ -211,7 +227,7 @@ impl Workload for ListAppend {
         };
         let result = block.await;
         if result.is_ok() {
-            self.learn(&steps);
+            self.learn(&steps, environment);
         }
         (steps, result)
     }
@@ -227,18 +243,22 @@ impl Workload for ListAppend {
     }
 
     fn judge(&self, history: &[Operation<Vec<Step>>], level: Level) -> Vec<String> {
-        let anomalies = match checkers::list_append(history, level) {
-            Ok(anomalies) => anomalies,
-            Err(ambiguous) => return vec![ambiguous.to_string()],
-        };
-        let mut wrong: Vec<_> = anomalies.iter().map(ToString::to_string).collect();
+        self.check(history, level.into()).0
+    }
+
+    fn check(
+        &self,
+        history: &[Operation<Vec<Step>>],
+        promise: Promise,
+    ) -> (Vec<String>, Permitted) {
+        let (mut wrong, permitted) = checkers::describe(checkers::check_lists(history, promise));
         // At the end all lists were read, by somebody who came after everybody else.
         let last = history.iter().max_by_key(|operation| operation.invoked);
         let lost = last.map_or_else(Vec::new, |last| lost(history, &last.value));
         wrong.extend(lost.iter().map(|(key, element)| {
             format!("{element} was appended to list {key} but is missing at the end")
         }));
-        wrong
+        (wrong, permitted)
     }
 }
 

@@ -19,7 +19,7 @@ use async_trait::async_trait;
 
 use super::recorder::{Failure, Workload, below, commit};
 use crate::checkers;
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level, Permitted, Promise};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories::Operation;
 
@@ -123,6 +123,10 @@ impl Workload for Registers {
         "registers"
     }
 
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
+    }
+
     fn schema(&self) -> Vec<String> {
         let tables = (0..self.tables).flat_map(|table| {
             let keys = self.keys().filter(|key| self.table(*key) == table);
@@ -180,6 +184,14 @@ impl Workload for Registers {
         Ok(steps)
     }
 
+    fn check(
+        &self,
+        history: &[Operation<Vec<Step>>],
+        promise: Promise,
+    ) -> (Vec<String>, Permitted) {
+        checkers::describe(checkers::check_registers(history, promise))
+    }
+
     fn edn(&self, history: &[Operation<Vec<Step>>]) -> Option<String> {
         Some(edn(history))
     }
@@ -191,8 +203,5 @@ impl Workload for Registers {
 
 /// Describes each anomaly in a history of registers.
 pub(super) fn violations(history: &[Operation<Vec<Step>>], level: Level) -> Vec<String> {
-    match checkers::registers(history, level) {
-        Ok(anomalies) => anomalies.iter().map(ToString::to_string).collect(),
-        Err(ambiguous) => vec![ambiguous.to_string()],
-    }
+    checkers::describe(checkers::check_registers(history, level.into())).0
 }

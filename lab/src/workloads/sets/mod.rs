@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::Level;
+use crate::checkers::{Isolation, Level};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories::Operation;
 
@@ -128,6 +128,10 @@ impl Workload for Sets {
 
     fn name(&self) -> &'static str {
         "sets"
+    }
+
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
     }
 
     fn schema(&self) -> Vec<String> {
