@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures::future::Either;
+use meridian_server_harness::simulation::Concurrency;
 
 pub use crate::address::{Address, HttpAddress};
 use crate::commands::decommission::DecommissionArgs;
 pub use crate::commands::demo::args::DemoArgs;
 use crate::commands::lab::calibrate::CalibrateArgs;
-use crate::commands::lab::check::CheckArgs;
+use crate::commands::lab::check::{CheckArgs, CheckLevels};
 use crate::commands::lab::compare::{ClientArgs, CompareArgs};
 use crate::commands::lab::run::{OneArgs, RunArgs};
 use crate::commands::lab::trace::TraceArgs;
@@ -157,6 +158,10 @@ pub struct Invocation {
     pub clients: ClientArgs,
     /// The further options of `demo` and `start`.
     pub concurrency: ConcurrencyArgs,
+    /// The further options of `sim`.
+    pub sim: Concurrency,
+    /// The further options of `lab check`.
+    pub check: CheckLevels,
 }
 
 impl Invocation {
@@ -177,13 +182,16 @@ impl Invocation {
         let matches = ConcurrencyArgs::augment_args(Cli::command())
             .mut_subcommands(|it| match it.get_name() {
                 "demo" | "start" => ConcurrencyArgs::augment_args(it),
+                "sim" => Concurrency::augment_args(it),
                 _ => it,
             })
             .mut_subcommand("node", with_repairs)
             .mut_subcommand("start", |start| start.arg(offset))
             .mut_subcommand("lab", |lab| {
-                lab.mut_subcommands(|it| {
-                    if it.get_name() == "compare" { ClientArgs::augment_args(it) } else { it }
+                lab.mut_subcommands(|it| match it.get_name() {
+                    "compare" => ClientArgs::augment_args(it),
+                    "check" => CheckLevels::augment(it),
+                    _ => it,
                 })
             })
             .get_matches();
@@ -213,10 +221,15 @@ impl Invocation {
             Some(("demo" | "start", own)) => own,
             _ => &matches,
         };
+        let sim = matches.subcommand_matches("sim").map(Concurrency::from_arg_matches);
+        let check =
+            matches.subcommand_matches("lab").and_then(|lab| lab.subcommand_matches("check"));
         Self {
             command: command.unwrap_or_else(|error| error.exit()),
             clock_offset: clock_offset.copied().unwrap_or_default(),
             clients: clients.unwrap_or_default(),
+            sim: sim.transpose().unwrap_or_else(|error| error.exit()).unwrap_or_default(),
+            check: check.map(CheckLevels::from_matches).unwrap_or_default(),
             concurrency: ConcurrencyArgs::from_arg_matches(cluster)
                 .unwrap_or_else(|error| error.exit()),
         }

@@ -12,7 +12,7 @@ use meridian_server::cli::{
 use meridian_server::commands::decommission::{self};
 use meridian_server::commands::demo::config::DemoConfig;
 use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
-use meridian_server::commands::lab::check::{self, CheckArgs};
+use meridian_server::commands::lab::check::{self, CheckArgs, CheckLevels};
 use meridian_server::commands::lab::run::{self, OneArgs, SweepError};
 use meridian_server::commands::lab::trace::{self, TraceError};
 use meridian_server::commands::lab::{compare, list};
@@ -20,6 +20,7 @@ use meridian_server::commands::setup::{add, init};
 use meridian_server::commands::sim::{self, SimArgs};
 use meridian_server::commands::workload::{self, WorkloadCommand};
 use meridian_server::commands::{demo, recover, start, status};
+use meridian_server_harness::simulation::Concurrency;
 use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
@@ -29,12 +30,7 @@ use tracing_subscriber::EnvFilter;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Invocation { command, clock_offset, clients, concurrency, .. } = Invocation::parse();
-    let done = match command {
-        Either::Left(command) => run_command(command, clock_offset, clients, concurrency),
-        Either::Right(repair) => run_node_command(recover::run(repair)),
-    };
-    match done {
+    match run_command(Invocation::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("error: {}", failure.message);
@@ -46,12 +42,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_command(
-    command: Command,
-    clock_offset: Duration,
-    clients: compare::ClientArgs,
-    concurrency: ConcurrencyArgs,
-) -> Result<(), Failure> {
+fn run_command(invocation: Invocation) -> Result<(), Failure> {
+    let Invocation { command, clock_offset, clients, concurrency, sim, check, .. } = invocation;
+    let command = match command {
+        Either::Left(command) => command,
+        Either::Right(repair) => return run_node_command(recover::run(repair)),
+    };
     match command {
         Command::Demo(args) => run_demo(*args, concurrency),
         Command::Init(args) => {
@@ -63,8 +59,8 @@ fn run_command(
         }
         Command::Node(NodeCommand::Decommission(args)) => run_node_command(decommission::run(args)),
         Command::Status(args) => run_status(args),
-        Command::Sim(args) => run_sim(&args),
-        Command::Lab(LabCommand::Check(args)) => run_check(*args),
+        Command::Sim(args) => run_sim(&args, sim),
+        Command::Lab(LabCommand::Check(args)) => run_check(*args, check),
         Command::Lab(LabCommand::List) => {
             list::list().map_err(|error| Failure::new(error, None::<String>))
         }
@@ -136,15 +132,15 @@ fn run_node_command(
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
-fn run_sim(args: &SimArgs) -> Result<(), Failure> {
+fn run_sim(args: &SimArgs, concurrency: Concurrency) -> Result<(), Failure> {
     log_if_asked()?;
-    sim::run(args).map_err(|error| Failure::new(error, None::<String>))
+    sim::run_with(args, concurrency).map_err(|error| Failure::new(error, None::<String>))
 }
 
-fn run_check(args: CheckArgs) -> Result<(), Failure> {
+fn run_check(args: CheckArgs, levels: CheckLevels) -> Result<(), Failure> {
     log_to_stderr(None)?;
     let runtime = runtime("lab")?;
-    let done = runtime.block_on(check::run(args));
+    let done = runtime.block_on(check::run_with(args, levels));
     runtime.shutdown_background();
     done.map_err(|error| Failure::new(&error, error.hint()))
 }

@@ -62,3 +62,59 @@ async fn a_cluster_in_real_time_keeps_its_promises_too() {
     let (code, out, err) = run_to_end(&again).await;
     assert_eq!(code, Some(0), "{out}{err}");
 }
+
+#[tokio::test]
+#[ignore = "long: .ci/full runs it"]
+async fn each_level_and_lock_policy_keeps_its_promise() {
+    for (level, policy, workload) in [
+        ("read-committed", "wait", "locks"),
+        ("read-committed", "wound_wait", "moves"),
+        ("repeatable-read", "wait", "references"),
+        ("serializable", "wait", "queue"),
+        ("serializable", "wound_wait", "columns"),
+    ] {
+        let options =
+            ["--seed=3", "--level", level, "--lock-policy", policy, "--workloads", workload];
+        let summary = seed(&options).await;
+        let settings = format!(", {policy}, {}; {workload}", level.replace('-', " "));
+        assert!(summary.contains(&settings), "{summary}");
+    }
+}
+
+/// `.ci/full checkers` runs it on PostgreSQL, which validates the checkers and the workloads.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
+async fn the_checkers_find_what_a_level_permits_and_nothing_else() {
+    let server = Server::local_with(&["--isolation", "postgres"]).await;
+    let check = async |options: String| {
+        let port = server.port_of(1);
+        let command = format!(
+            "lab check --connect=127.0.0.1:{port} --user=tester --replace --duration=10s {options}"
+        );
+        let (code, out, err) = run_to_end(&command.split(' ').collect::<Vec<_>>()).await;
+        (code, out + &err)
+    };
+    for (level, order, permitted) in [
+        ("read-committed", "real-time", [true, true, true]),
+        ("repeatable-read", "real-time", [false, false, true]),
+        // PostgreSQL's serial order can differ from the order of commits.
+        ("serializable", "none", [false, false, false]),
+    ] {
+        let workloads = "lists,columns,locks,moves,queue,references,registers,savepoints";
+        let options = format!("--level={level} --promise={level}:{order} --workloads={workloads}");
+        let (code, out) = check(format!("{options} --clients=6")).await;
+        println!("{level}\n{out}");
+        assert_eq!(code, Some(0));
+        assert_eq!(
+            ["lost update", "read skew", "write skew"].map(|it| out.contains(it)),
+            permitted
+        );
+    }
+    for (level, promise, anomaly) in
+        [("read-committed", "snapshot", "G-single"), ("repeatable-read", "serializable", "G2-item")]
+    {
+        let options = format!("--level={level} --promise={promise} --workloads=lists,savepoints");
+        let (code, out) = check(format!("{options} --clients=12")).await;
+        assert!(code == Some(1) && out.contains(anomaly), "{level}: {out}");
+    }
+}

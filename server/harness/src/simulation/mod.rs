@@ -13,7 +13,8 @@
 //! ```
 //!
 //! At the end the protocol's guarantees must hold, acknowledged writes must be present, every error
-//! must have been retryable or an unknown outcome, and no task may have panicked.
+//! must have been retryable or an unknown outcome, no statement may hang, and no task may have
+//! panicked.
 //!
 //! One seed always gives the same run. The digest in its report is a hash of every message and its
 //! delivery time.
@@ -24,6 +25,7 @@
 //! * Clients use sessions in the same process, so the wire protocol is not covered.
 //! * Only one node's files are damaged in a run, so that an intact replica remains.
 
+mod concurrency;
 mod event_log;
 mod fault;
 mod incident;
@@ -35,7 +37,9 @@ mod run;
 mod sessions;
 mod severe;
 mod turnover;
+mod watchdog;
 
+pub use concurrency::Concurrency;
 pub use event_log::EventLog;
 pub use fault::Kind;
 pub use plan::{Clocks, Plan};

@@ -5,16 +5,19 @@
 
 use std::time::Duration;
 
+use meridian_lab::checkers::{Isolation as Level, Promise};
 use meridian_replication::net::Topology;
 use meridian_truetime::{ClockSettings, CostModel};
-use meridian_txn::{CommitProtocol, Policy, SplitOptions};
+use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, Policy, SplitOptions};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::concurrency::Concurrency;
 use super::fault::{Draw, Fault, Kind, Trouble};
 use super::incident::Incident;
 use super::severe::Severity;
 use super::turnover;
+use crate::common::promised_level;
 
 /// What a simulation's clocks may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -48,6 +51,10 @@ pub struct Plan {
     pub(super) seed: u64,
     /// How transactions commit.
     pub(super) protocol: CommitProtocol,
+    /// The cluster's settings of concurrency control.
+    pub(super) concurrency: ConcurrencyOptions,
+    /// The isolation level that clients request, unless their workload needs a stronger one.
+    pub(super) level: Option<Level>,
     /// Where the nodes are.
     pub(super) topology: Topology,
     /// How many there are.
@@ -246,6 +253,8 @@ impl Plan {
         Self {
             seed,
             protocol,
+            concurrency: ConcurrencyOptions::default(),
+            level: None,
             topology,
             nodes,
             epsilon,
@@ -267,6 +276,21 @@ impl Plan {
         }
         .with_turnover(kinds)
         .with_incident(clocks, kinds)
+    }
+
+    /// Sets the isolation level and the lock policy, and lets the seed choose what is not given.
+    #[must_use]
+    pub fn with_concurrency(self, given: Concurrency) -> Self {
+        let (concurrency, level) = given.draw(self.seed);
+        Self { concurrency, level, ..self }
+    }
+
+    /// What the cluster promises to the clients of a workload that needs this level.
+    pub(super) fn promise(&self, needs: Level) -> Promise {
+        let has_levels = self.concurrency.isolation == Isolation::Postgres
+            && self.protocol != CommitProtocol::Calvin;
+        let level = self.level.filter(|_| has_levels).unwrap_or(Level::Serializable);
+        Promise::from(promised_level(self.protocol)).at(level.max(needs))
     }
 
     /// Adds an incident, unless the seed has wrong clocks or a damaged node already.

@@ -61,6 +61,10 @@ impl Report {
         if plan.protocol == CommitProtocol::Calvin && plan.partitions > 1 {
             let _ = write!(cluster, ", {} partitions", plan.partitions);
         }
+        let _ = write!(cluster, ", {}", plan.concurrency.lock_policy.name());
+        if let Some(level) = plan.level {
+            let _ = write!(cluster, ", {}", level.sql());
+        }
         Self {
             seed: plan.seed,
             protocol: plan.protocol.name().to_owned(),

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_lab::checkers::{Lease, Level, leases};
+use meridian_lab::checkers::{Lease, Promise, leases};
 use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::{Trial, Verdict};
 use meridian_lab::{ClientError, Environment, Outcome, workloads};
 use meridian_replication::Failure;
-use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions};
+use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions, NodeSettings};
 use meridian_storage::{DiskFaults, TabletId};
 use meridian_truetime::failpoints::Leader;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, World};
@@ -23,8 +23,9 @@ use super::liveness::{self, Ledger};
 use super::plan::{Load, Plan, up_to};
 use super::report::Report;
 use super::sessions::RandomGateway;
+use super::watchdog::Watchdog;
 use crate::clients::{ClientTime, NodeTime};
-use crate::common::{client_env, digest, promised_level, user_tablets};
+use crate::common::{client_env, digest, timeout, user_tablets};
 
 /// How long the replicas of a healed cluster may take to converge.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -35,6 +36,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const CLOCK_SLACK: Duration = Duration::from_millis(250);
 /// How long an operator waits for a change of a tablet.
 const PATIENCE: Duration = Duration::from_secs(8);
+
+/// How long a statement may wait without faults. It may queue behind several slow transactions, and
+/// behind the advisory locks of a crashed node, which last 30 s.
+const LONGEST_WAIT: Duration = Duration::from_secs(90);
 
 /// For so long at most a tablet stays split that is put together again.
 const MEANWHILE: Duration = Duration::from_secs(1);
@@ -282,16 +287,20 @@ fn options(plan: &Plan) -> ClusterOptions {
     ClusterOptions { splits, protocol, retention, piece, epoch, partitions, log_keep, ..options }
 }
 
+fn node_settings(plan: &Plan) -> NodeSettings {
+    let mut settings = NodeSettings::from(plan.concurrency);
+    settings.policy = plan.policy;
+    settings.safeguards = plan.incident.map_or(Safeguards::Off, |_| Safeguards::FoldersAndClocks);
+    settings
+}
+
 /// Plays a plan to its end, in a virtual world. Call it once in a process, on a thread that has done
 /// nothing before.
 pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>>) {
     World::run_virtual(plan.seed, plan.costs, |world| async move {
         let mut report = Report::of(plan);
-        let safeguards = plan.incident.map_or(Safeguards::Off, |_| Safeguards::FoldersAndClocks);
         let cluster =
-            match Cluster::start_guarded(world.clone(), options(plan), plan.policy, safeguards)
-                .await
-            {
+            match Cluster::start_with(world.clone(), options(plan), node_settings(plan)).await {
                 Ok(cluster) => cluster,
                 Err(error) => {
                     report.violations.push(format!("could not start the cluster: {error}"));
@@ -313,6 +322,8 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
                 largest_epsilon,
                 longest_outage,
                 expects_damage: plan.severity.damaged.is_some(),
+                level: plan.level,
+                watchdog: Arc::new(Watchdog::new(timeout(LONGEST_WAIT, 3 * largest_epsilon))),
             },
             large_rows: LargeRows::default(),
             damaged: plan.severity.damaged,
@@ -359,9 +370,10 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
         if plan.severity.bandwidth.is_some() {
             sim.large_rows.check(&sim).await;
         }
+        sim.database.watchdog.hangs().into_iter().for_each(|hang| sim.violation(hang));
         check_failures(&sim);
         for trial in &trials {
-            check_history(&sim, &mut report, &**trial, promised_level(plan.protocol));
+            check_history(&sim, &mut report, &**trial, plan.promise(trial.needs()));
         }
         check_leaders(&sim, &world);
         let mut wrong = sim.wrong.lock().unwrap_or_else(PoisonError::into_inner);
@@ -413,7 +425,7 @@ async fn run(
         fault.happen(sim).await.then(|| fault.name())
     });
     let faults = async {
-        let names = join_all(faults).await;
+        let names = sim.database.watchdog.excuse(&sim.env, join_all(faults)).await;
         sim.events.log(&sim.env, || "all faults have ended".to_owned());
         sim.heal().await;
         liveness::check(sim, None, "after the last fault").await;
@@ -442,8 +454,13 @@ async fn run_clients(
                 time: NodeTime(env(label)),
                 largest_epsilon: sim.database.largest_epsilon,
             };
-            let database =
-                RandomGateway { env: env(label + 1), pauses: load.pauses, ..sim.database.clone() };
+            let level = sim.database.level.map(|level| level.max(trial.needs()));
+            let database = RandomGateway {
+                env: env(label + 1),
+                pauses: load.pauses,
+                level,
+                ..sim.database.clone()
+            };
             running.push(async move { trial.client(&database, &time, pace).await });
         }
     }
@@ -468,7 +485,8 @@ async fn run_incident(
         run_clients(sim, &loads, trials, sim.env.moment().plus(INCIDENT_CLIENTS), |label| {
             env(1_000 + label)
         });
-    let ((), played) = futures::join!(clients, Box::pin(incident.happen(sim, &ledger)));
+    let happen = sim.database.watchdog.excuse(&sim.env, Box::pin(incident.happen(sim, &ledger)));
+    let ((), played) = futures::join!(clients, happen);
     sim.converge().await;
     sim.env.sleep(2 * sim.database.largest_epsilon + CLOCK_SLACK).await;
     ledger.check(sim).await;
@@ -505,8 +523,9 @@ fn check_leaders(sim: &Simulation, world: &World) {
     }
 }
 
-fn check_history(sim: &Simulation, report: &mut Report, trial: &dyn Trial, level: Level) {
-    let Verdict { ok, failed, unknown, errors, violations } = trial.verdict(level);
+fn check_history(sim: &Simulation, report: &mut Report, trial: &dyn Trial, promise: Promise) {
+    let (Verdict { ok, failed, unknown, errors, violations }, permitted) = trial.check(promise);
+    sim.events.log(&sim.env, || format!("{} at {promise}, permitted: {permitted}", trial.name()));
     report.ok += ok;
     report.failed += failed;
     report.unknown += unknown;

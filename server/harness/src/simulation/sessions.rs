@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_lab::benchmarks::Terminal;
+use meridian_lab::checkers::Isolation;
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_server_node::cluster::Cluster;
 use meridian_truetime::{Env, EnvironmentExt};
 use meridian_truetime_macros::async_impl;
 
 use super::event_log::EventLog;
+use super::watchdog::Watchdog;
 use crate::clients::in_process::InProcessSession;
 use crate::common;
 
-/// A client is gone after this: a paused node would keep it longer.
+/// Longer than any run. Only the [`Watchdog`] ends the wait of a workload's client.
+const NO_TIMEOUT: Duration = Duration::from_hours(24);
+/// An operator is gone after this: a paused node would keep it longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The message of a node that has found a wrong checksum.
 const DAMAGE_REFUSED: &str = "a replica holds damaged data";
@@ -33,6 +37,9 @@ pub struct RandomGateway {
     pub(super) longest_outage: Duration,
     /// Whether the plan damages a node's files.
     pub(super) expects_damage: bool,
+    /// The isolation level that the sessions of workloads request.
+    pub(super) level: Option<Isolation>,
+    pub(super) watchdog: Arc<Watchdog>,
 }
 
 /// A client's session.
@@ -43,6 +50,7 @@ struct Connection {
     pauses: bool,
     expects_damage: bool,
     session: InProcessSession,
+    watchdog: Arc<Watchdog>,
 }
 
 impl RandomGateway {
@@ -51,29 +59,25 @@ impl RandomGateway {
         common::timeout(base + self.longest_outage, self.largest_epsilon)
     }
 
-    fn open(&self) -> Result<Connection, ClientError> {
+    fn random_node(&self) -> Result<u64, ClientError> {
         let none = || ClientError::new("57P03", "no node is running");
         let numbers = self.cluster.member_numbers().into_iter();
         let running: Vec<u64> = numbers.filter(|n| self.cluster.node(*n).is_some()).collect();
         let count = u64::try_from(running.len()).ok().filter(|count| *count > 0);
         let pick = self.env.random() % count.ok_or_else(none)?;
-        self.open_at(running[usize::try_from(pick).unwrap_or_default()])
+        Ok(running[usize::try_from(pick).unwrap_or_default()])
     }
 
-    fn open_at(&self, node: u64) -> Result<Connection, ClientError> {
-        let session = InProcessSession::open(
-            &self.cluster,
-            node,
-            Arc::clone(&self.env),
-            self.patience(PATIENCE),
-        )?;
+    fn open_at(&self, node: u64, timeout: Duration) -> Result<Connection, ClientError> {
+        let session = InProcessSession::open(&self.cluster, node, Arc::clone(&self.env), timeout)?;
         let (env, events, pauses) = (Arc::clone(&self.env), self.events, self.pauses);
-        Ok(Connection { node, env, events, pauses, expects_damage: self.expects_damage, session })
+        let (expects_damage, watchdog) = (self.expects_damage, Arc::clone(&self.watchdog));
+        Ok(Connection { node, env, events, pauses, expects_damage, session, watchdog })
     }
 
     /// Runs one statement in a session of its own, for no longer than that.
     pub(super) async fn ask(&self, sql: &str, patience: Duration) -> Result<Reply, ClientError> {
-        self.ask_in(self.open()?, sql, patience).await
+        self.ask_node(self.random_node()?, sql, patience).await
     }
 
     /// The same on a chosen node.
@@ -83,15 +87,7 @@ impl RandomGateway {
         sql: &str,
         patience: Duration,
     ) -> Result<Reply, ClientError> {
-        self.ask_in(self.open_at(node)?, sql, patience).await
-    }
-
-    async fn ask_in(
-        &self,
-        mut connection: Connection,
-        sql: &str,
-        patience: Duration,
-    ) -> Result<Reply, ClientError> {
+        let mut connection = self.open_at(node, self.patience(PATIENCE))?;
         let asked =
             self.env.timeout(self.patience(patience), Box::pin(connection.execute(sql))).await;
         asked.unwrap_or_else(|_| Err(ClientError::new("08006", "the client timed out")))
@@ -101,7 +97,12 @@ impl RandomGateway {
 #[async_impl]
 impl Database for RandomGateway {
     async fn connect(&self) -> Result<Box<dyn Client>, ClientError> {
-        Ok(Box::new(self.open()?))
+        let mut connection = self.open_at(self.random_node()?, NO_TIMEOUT)?;
+        if let Some(level) = self.level {
+            let sql = format!("SET default_transaction_isolation = '{}'", level.sql());
+            connection.execute(&sql).await?;
+        }
+        Ok(Box::new(connection))
     }
 }
 
@@ -112,7 +113,9 @@ impl Client for Connection {
             self.env.sleep(Duration::from_micros(self.env.random() % 1_500_000)).await;
         }
         let began = self.env.moment();
-        let result = self.session.execute(sql).await;
+        let result = self.watchdog.watch(&self.env, sql, self.session.execute(sql)).await;
+        let result =
+            result.unwrap_or_else(|| Err(ClientError::new("08006", "the statement hangs")));
         let (took, waits) =
             (self.env.moment().since(began), self.session.last_waits().unwrap_or_default());
         assert!(

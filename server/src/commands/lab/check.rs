@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Arg, ArgMatches, Args, Command, ValueEnum};
 use futures::future::join_all;
-use meridian_lab::checkers::Level;
+use meridian_lab::checkers::{self, Isolation, Level, Order};
 use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::{Trial, Verdict, save};
 use meridian_lab::workloads::{self, bank};
@@ -26,7 +26,7 @@ use meridian_truetime::{Env, World};
 use crate::address::Address;
 use crate::table::table;
 
-/// What a database is held to.
+/// The serializable promises. [`CheckLevels`] has the weaker ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Promise {
     /// Equivalent to some serial order
@@ -62,7 +62,8 @@ pub struct CheckArgs {
     /// Database name
     #[arg(long, value_name = "NAME", default_value = "meridian")]
     pub database: String,
-    /// Workloads to run concurrently [default: all but constraints, definitions and dependencies]
+    /// Workloads to run concurrently [default: all that hold under the promise, except constraints,
+    /// definitions and dependencies]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub workloads: Option<Vec<String>>,
     /// Number of clients of each workload
@@ -81,6 +82,46 @@ pub struct CheckArgs {
     /// workload
     #[arg(long, value_name = "DIR")]
     pub histories: Option<PathBuf>,
+}
+
+/// The isolation levels of a check. They extend [`CheckArgs`], whose released fields cannot grow.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct CheckLevels {
+    /// Replaces [`CheckArgs::promise`].
+    pub promise: Option<checkers::Promise>,
+    /// The level that sessions request, if not the server's default.
+    pub sessions: Option<Isolation>,
+}
+
+impl CheckLevels {
+    /// Adds `--level` to the command, and lets `--promise` take every promise.
+    pub(crate) fn augment(command: Command) -> Command {
+        let order = |text: &str| {
+            text.parse().map(|promise: checkers::Promise| match promise.order {
+                Order::None => Promise::Serializable,
+                Order::Session => Promise::Session,
+                _ => Promise::Strict,
+            })
+        };
+        let promise = "What to check: read-committed, snapshot or serializable, with the order none, \
+                       session or real-time. `session` (Meridian with two_phase) and `strict` are \
+                       short for serializable:session and serializable:real-time";
+        let level = "Level that the sessions request: read-committed, repeatable-read or \
+                     serializable [default: the server's]";
+        let level = Arg::new("level").long("level").value_name("LEVEL").help(level);
+        command
+            .mut_arg("promise", |it| {
+                it.value_name("LEVEL[:ORDER]").value_parser(order).help(promise)
+            })
+            .arg(level.value_parser(str::parse::<Isolation>))
+    }
+
+    pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
+        let promise =
+            matches.get_raw("promise").and_then(|mut it| it.next()?.to_str()?.parse().ok());
+        Self { promise, sessions: matches.get_one("level").copied() }
+    }
 }
 
 /// Why there is no good verdict.
@@ -133,6 +174,15 @@ async fn largest_epsilon(database: &WireDatabase) -> Duration {
 /// # Errors
 /// [`CheckError`].
 pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
+    run_with(args, CheckLevels::default()).await
+}
+
+/// [`run`] at any isolation level.
+///
+/// # Errors
+/// [`CheckError`].
+pub async fn run_with(args: CheckArgs, levels: CheckLevels) -> Result<(), CheckError> {
+    let promise = levels.promise.unwrap_or_else(|| Level::from(args.promise).into());
     let seed = fresh_seed();
     let env: Env = World::real(seed).node(0);
     let time = NodeTime(Arc::clone(&env));
@@ -142,14 +192,24 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
         server
             .dbname(server.get_dbname().unwrap_or(&args.database).to_owned())
             .application_name("meridian lab");
+        if let Some(level) = levels.sessions {
+            let (given, level) =
+                (server.get_options().unwrap_or_default(), level.sql().replace(' ', "\\ "));
+            server.options(format!("{given} -c default_transaction_isolation={level}").trim());
+        }
         server
     });
     let database =
         WireDatabase::new(env, servers.collect()).with_connector(Connector::from_environment()?);
     let time = ClientTime { time, largest_epsilon: largest_epsilon(&database).await };
-    let names = args.workloads.clone();
-    let names =
-        names.unwrap_or_else(|| workloads::defaults().iter().map(ToString::to_string).collect());
+    let names = args.workloads.clone().unwrap_or_else(|| {
+        let holding = workloads::holding_at(promise.isolation);
+        workloads::defaults()
+            .into_iter()
+            .filter(|it| holding.contains(it))
+            .map(Into::into)
+            .collect()
+    });
     let trial = |name: &String| {
         workloads::named(name, seed).ok_or_else(|| CheckError::Workload(name.clone()))
     };
@@ -167,7 +227,7 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
     let clients = trials.iter().flat_map(|trial| (0..args.clients).map(move |_| trial));
     join_all(clients.map(|trial| trial.client(&database, &time, pace))).await;
     let mut summary = table();
-    summary.set_header(["workload", "ok", "failed", "unknown", "violations"]);
+    summary.set_header(["workload", "ok", "failed", "unknown", "violations", "permitted"]);
     let mut violated = 0;
     for trial in &trials {
         let ended = trial.finish(&database, &time).await;
@@ -175,13 +235,14 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
         if let Some(folder) = &args.histories {
             save(&**trial, folder, trial.name())?;
         }
-        let Verdict { ok, failed, unknown, violations, .. } = trial.verdict(args.promise.into());
+        let (Verdict { ok, failed, unknown, violations, .. }, permitted) = trial.check(promise);
         for violation in &violations {
             say(&format!("{}: {violation}\n", trial.name()))?;
         }
         violated += violations.len();
         let counts = [ok, failed, unknown, violations.len()].map(|count| count.to_string());
-        summary.add_row([&[trial.name().to_owned()][..], &counts].concat());
+        summary
+            .add_row([&[trial.name().to_owned()][..], &counts, &[permitted.to_string()]].concat());
     }
     say(&summary.to_string())?;
     if violated == 0 { Ok(()) } else { Err(CheckError::Violated(violated)) }

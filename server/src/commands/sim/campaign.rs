@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use meridian_server_harness::simulation::{Clocks, Kind, Report};
+use meridian_server_harness::simulation::{Clocks, Concurrency, Kind, Report};
 use meridian_server_node::console::say;
 use meridian_txn::CommitProtocol;
 
@@ -22,6 +22,7 @@ pub(super) struct Task {
     pub seed: u64,
     pub protocol: CommitProtocol,
     pub clocks: Clocks,
+    pub concurrency: Concurrency,
     pub kinds: Option<Vec<Kind>>,
     pub workloads: Option<Vec<String>>,
     pub faults: Option<Vec<usize>>,
@@ -37,11 +38,12 @@ fn joined<T: ToString>(items: &[T]) -> String {
 
 impl Task {
     /// A seed as the options have it, with the first of their protocols.
-    pub fn of(args: &SimArgs, seed: u64) -> Self {
+    pub fn of(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Self {
         Self {
             seed,
             protocol: args.protocol.first().copied().unwrap_or_default(),
             clocks: args.clocks,
+            concurrency,
             kinds: args.kinds.clone(),
             workloads: args.workloads.clone(),
             faults: args.faults.as_ref().map(|faults| faults.0.clone()),
@@ -57,6 +59,7 @@ impl Task {
             format!("--seed={seed}"),
             format!("--protocol={}", protocol.name()),
         ];
+        arguments.extend(self.concurrency.arguments());
         if *clocks == Clocks::Beyond {
             arguments.push("--clocks=beyond".to_owned());
         }
@@ -184,11 +187,11 @@ impl Sum {
 }
 
 /// Runs the seeds that are asked for, with each protocol.
-pub(super) fn run(args: &SimArgs) -> Result<(), SimError> {
+pub(super) fn run(args: &SimArgs, concurrency: Concurrency) -> Result<(), SimError> {
     let seeds = args.from..args.from.saturating_add(args.count);
     let tasks: Vec<Task> = seeds
         .flat_map(|seed| args.protocol.iter().map(move |protocol| (seed, *protocol)))
-        .map(|(seed, protocol)| Task { protocol, ..Task::of(args, seed) })
+        .map(|(seed, protocol)| Task { protocol, ..Task::of(args, concurrency, seed) })
         .collect();
     let mut sum = Sum::default();
     run_all(&tasks, args.jobs, |task, report| {

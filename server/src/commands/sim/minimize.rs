@@ -4,7 +4,7 @@
 //! Software Engineering, 2002): leave out halves, then quarters, and so on, while it still fails.
 //! Any violation counts, because one bug may show in several ways.
 
-use meridian_server_harness::simulation::Report;
+use meridian_server_harness::simulation::{Concurrency, Report};
 use meridian_server_node::console::say;
 
 use super::campaign::Task;
@@ -16,8 +16,8 @@ fn fails(task: &Task) -> Result<Option<Report>, SimError> {
     Ok((!report.violations.is_empty()).then_some(report))
 }
 
-pub(super) fn run(args: &SimArgs, seed: u64) -> Result<(), SimError> {
-    let Some((task, report)) = reduce(Task::of(args, seed), fails)? else {
+pub(super) fn run(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Result<(), SimError> {
+    let Some((task, report)) = reduce(Task::of(args, concurrency, seed), fails)? else {
         say("The seed does not fail.")?;
         return Ok(());
     };
@@ -89,6 +89,7 @@ mod tests {
             seed: 7,
             protocol: CommitProtocol::TwoPhase,
             clocks: Clocks::Inside,
+            concurrency: Concurrency::default(),
             kinds: None,
             workloads: None,
             faults: None,

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use meridian_lab::workloads;
-use meridian_server_harness::simulation::{Clocks, EventLog, Kind, Plan, play};
+use meridian_server_harness::simulation::{Clocks, Concurrency, EventLog, Kind, Plan, play};
 use meridian_server_node::console::say;
 use meridian_server_node::options::protocol;
 use meridian_txn::CommitProtocol;
@@ -106,6 +106,14 @@ pub enum SimError {
 /// # Errors
 /// [`SimError`], also when something was violated.
 pub fn run(args: &SimArgs) -> Result<(), SimError> {
+    run_with(args, Concurrency::default())
+}
+
+/// [`run`] with an isolation level and a lock policy.
+///
+/// # Errors
+/// As for [`run`].
+pub fn run_with(args: &SimArgs, concurrency: Concurrency) -> Result<(), SimError> {
     let known = workloads::all();
     for name in args.workloads.iter().flatten() {
         if !known.iter().any(|workload| workload == name) {
@@ -114,30 +122,31 @@ pub fn run(args: &SimArgs) -> Result<(), SimError> {
     }
     #[cfg(feature = "mutants")]
     if let Some(name) = &args.mutants {
-        return mutants::hunt(args, name);
+        return mutants::hunt(args, concurrency, name);
     }
-    let Some(seed) = args.seed else { return campaign::run(args) };
+    let Some(seed) = args.seed else { return campaign::run(args, concurrency) };
     if args.minimize {
-        return minimize::run(args, seed);
+        return minimize::run(args, concurrency, seed);
     }
-    one(args, seed)
+    one(args, concurrency, seed)
 }
 
 /// One seed, here.
-fn one(args: &SimArgs, seed: u64) -> Result<(), SimError> {
+fn one(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Result<(), SimError> {
     let protocol = args.protocol.first().copied().unwrap_or_default();
     let draw = |names: &[_]| Plan::draw(seed, protocol, args.clocks, args.kinds.as_deref(), names);
-    let mut names = workloads::all();
-    let mut plan = draw(&names);
+    let mut plan = draw(&concurrency.workloads(seed));
     if let Some(wanted) = &args.workloads
         && !wanted.iter().any(|name| plan.has_workload(name))
     {
         // Only one, so that `--minimize` has no workload to remove, which would change the plan.
         let chosen = usize::try_from(seed).unwrap_or_default() % wanted.len().max(1);
+        let mut names = workloads::all();
         names.retain(|name| wanted.get(chosen).is_some_and(|chosen| chosen == name));
         plan = draw(&names);
     }
     plan.keep(args.workloads.as_deref(), args.faults.as_ref().map(|faults| &*faults.0));
+    let plan = plan.with_concurrency(concurrency);
     let report = play(plan, EventLog { enabled: args.replay }, args.histories.as_deref())?;
     if args.json {
         say(&serde_json::to_string(&report).map_err(io::Error::other)?)?;
@@ -148,7 +157,8 @@ fn one(args: &SimArgs, seed: u64) -> Result<(), SimError> {
         say(&report.summary())?;
     }
     if report.has_failed(args.clocks) {
-        let (violations, command) = (report.violations.len(), Task::of(args, seed).command());
+        let (violations, command) =
+            (report.violations.len(), Task::of(args, concurrency, seed).command());
         return Err(SimError::Violated(format!(
             "{violations} violations. To repeat it:\n    {command} --replay"
         )));

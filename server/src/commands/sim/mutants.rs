@@ -1,8 +1,10 @@
 //! Faults in Meridian's own protocols ([`meridian_truetime::mutants`]) that simulations have to find.
 
-use meridian_server_harness::simulation::Kind;
+use meridian_lab::checkers::Isolation::{self, ReadCommitted, Snapshot};
+use meridian_server_harness::simulation::{Concurrency, Kind};
 use meridian_server_node::console::say;
 use meridian_txn::CommitProtocol::{self, Calvin, CommitWait, TwoPhase};
+use meridian_txn::LockPolicy;
 
 use super::campaign::{Task, run_all};
 use super::{SimArgs, SimError};
@@ -19,6 +21,10 @@ struct Mutant {
     kind: Option<Kind>,
     /// The only workload to run, if the others cannot find it.
     workload: Option<&'static str>,
+    /// The clients' level, if the bug is in a weak one.
+    level: Option<Isolation>,
+    /// The lock policy, if the other one hides the bug or makes it rare.
+    lock_policy: Option<LockPolicy>,
 }
 
 const fn mutant(
@@ -27,10 +33,27 @@ const fn mutant(
     protocol: CommitProtocol,
     within: u64,
 ) -> Mutant {
-    Mutant { name, what, protocol, within, kind: None, workload: None }
+    Mutant {
+        name,
+        what,
+        protocol,
+        within,
+        kind: None,
+        workload: None,
+        level: None,
+        lock_policy: None,
+    }
 }
 
 impl Mutant {
+    const fn at(self, level: Isolation) -> Self {
+        Self { level: Some(level), ..self }
+    }
+
+    const fn with_policy(self, policy: LockPolicy) -> Self {
+        Self { lock_policy: Some(policy), ..self }
+    }
+
     const fn under(self, kind: Kind) -> Self {
         Self { kind: Some(kind), ..self }
     }
@@ -53,7 +76,8 @@ const ALL: &[Mutant] = &[
         CommitWait,
         100,
     ),
-    mutant("read-locks-unconfirmed", "nobody asks whether read locks were lost", TwoPhase, 100),
+    mutant("read-locks-unconfirmed", "nobody asks whether read locks were lost", TwoPhase, 100)
+        .with_policy(LockPolicy::WoundWait),
     mutant("vote-before-log", "a participant votes before its log has the vote", TwoPhase, 100),
     mutant("outcome-forgotten", "a coordinator forgets what its log says", TwoPhase, 100),
     mutant("no-range-locks", "locks on ranges keep nobody out", TwoPhase, 100),
@@ -127,15 +151,41 @@ const ALL: &[Mutant] = &[
         100,
     )
     .under(Kind::Tablets),
+    mutant("no-recheck", "a row that has changed is not computed again", CommitWait, 100)
+        .at(ReadCommitted)
+        .with_workload("moves"),
+    mutant("write-from-stale-row", "a write starts from the snapshot's row", CommitWait, 100)
+        .at(ReadCommitted)
+        .with_workload("moves"),
+    mutant("statement-snapshot-reused", "all statements read the first snapshot", CommitWait, 100)
+        .at(ReadCommitted)
+        .with_workload("locks"),
+    mutant("no-first-updater-check", "the second writer of a row commits too", CommitWait, 100)
+        .at(Snapshot)
+        .with_workload("columns"),
+    mutant("foreign-key-at-snapshot", "a parent's DELETE misses new children", CommitWait, 100)
+        .at(ReadCommitted)
+        .with_workload("references"),
+    mutant("deadlock-undetected", "no node searches for deadlocks", CommitWait, 100)
+        .at(ReadCommitted)
+        .with_policy(LockPolicy::Wait)
+        .with_workload("locks"),
+    mutant("filter-column-not-locked", "a read locks only what it returns", CommitWait, 100)
+        .with_workload("columns"),
+    mutant("generated-column-not-written", "a write omits generated columns", CommitWait, 100)
+        .with_workload("columns"),
 ];
 
 /// Runs seeds with each until one has violations.
-pub(super) fn hunt(args: &SimArgs, wanted: &str) -> Result<(), SimError> {
+pub(super) fn hunt(args: &SimArgs, given: Concurrency, wanted: &str) -> Result<(), SimError> {
     let mut survivors = Vec::new();
-    for Mutant { name, what, protocol, within, kind, workload } in ALL {
+    for Mutant { name, what, protocol, within, kind, workload, level, lock_policy } in ALL {
         if wanted != "all" && wanted != *name {
             continue;
         }
+        let mut concurrency = given;
+        concurrency.level = level.or(given.level);
+        concurrency.lock_policy = lock_policy.or(given.lock_policy);
         let task = |seed| Task {
             protocol: *protocol,
             kinds: kind.map(|kind| vec![kind]),
@@ -144,7 +194,7 @@ pub(super) fn hunt(args: &SimArgs, wanted: &str) -> Result<(), SimError> {
                 .or_else(|| args.workloads.clone()),
             faults: None,
             mutant: Some(name),
-            ..Task::of(args, seed)
+            ..Task::of(args, concurrency, seed)
         };
         let tasks: Vec<Task> = (args.from..args.from + within).map(task).collect();
         let (mut found, mut runs) = (None, 0);
