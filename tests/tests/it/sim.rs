@@ -86,11 +86,13 @@ async fn each_level_and_lock_policy_keeps_its_promise() {
 #[ignore = "long: .ci/full runs it"]
 async fn the_checkers_find_what_a_level_permits_and_nothing_else() {
     let server = Server::local_with(&["--isolation", "postgres"]).await;
+    let mut url = format!("postgresql://127.0.0.1:{}", server.port_of(1));
+    if server.is_postgres() {
+        // Otherwise the clients spend most of the run in deadlocks.
+        url += "?options=-cdeadlock_timeout%3D20ms";
+    }
     let check = async |options: String| {
-        let port = server.port_of(1);
-        let command = format!(
-            "lab check --connect=127.0.0.1:{port} --user=tester --replace --duration=10s {options}"
-        );
+        let command = format!("lab check --connect={url} --user=tester --replace {options}");
         let (code, out, err) = run_to_end(&command.split(' ').collect::<Vec<_>>()).await;
         (code, out + &err)
     };
@@ -100,15 +102,19 @@ async fn the_checkers_find_what_a_level_permits_and_nothing_else() {
         // PostgreSQL's serial order can differ from the order of commits.
         ("serializable", "none", [false, false, false]),
     ] {
-        let workloads = "lists,columns,locks,moves,queue,references,registers,savepoints";
-        let options = format!("--level={level} --promise={level}:{order} --workloads={workloads}");
-        let (code, out) = check(format!("{options} --clients=6")).await;
-        println!("{level}\n{out}");
-        assert_eq!(code, Some(0));
-        assert_eq!(
-            ["lost update", "read skew", "write skew"].map(|it| out.contains(it)),
-            permitted
-        );
+        let mut found = String::new();
+        for load in [
+            "--clients=12 --workloads=lists,savepoints",
+            "--clients=4 --workloads=columns,locks,moves,queue,references,registers",
+        ] {
+            let (code, out) =
+                check(format!("--level={level} --promise={level}:{order} {load}")).await;
+            println!("{level}\n{out}");
+            assert_eq!(code, Some(0));
+            found += &out;
+        }
+        let kinds = ["lost update", "read skew", "write skew"];
+        assert_eq!(kinds.map(|it| found.contains(it)), permitted, "{level}");
     }
     for (level, promise, anomaly) in
         [("read-committed", "snapshot", "G-single"), ("repeatable-read", "serializable", "G2-item")]

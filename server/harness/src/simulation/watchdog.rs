@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn only_the_wait_after_the_faults_counts() {
         World::run_virtual(1, CostModel::default(), |world| async move {
-            let (env, watchdog) = (world.node(1), Watchdog::new(Duration::from_secs(10)));
+            let env: Env = world.node(1);
+            let watchdog = Watchdog::new(Duration::from_secs(10));
             let sleep = |seconds| env.sleep(Duration::from_secs(seconds));
             let ((), slow, hung) = futures::join!(
                 watchdog.excuse(&env, sleep(25)),

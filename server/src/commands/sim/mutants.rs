@@ -19,6 +19,8 @@ struct Mutant {
     within: u64,
     /// With faults of that kind alone.
     kind: Option<Kind>,
+    /// A bug that needs only contention is found sooner without faults.
+    has_faults: bool,
     /// The only workload to run, if the others cannot find it.
     workload: Option<&'static str>,
     /// The clients' level, if the bug is in a weak one.
@@ -39,6 +41,7 @@ const fn mutant(
         protocol,
         within,
         kind: None,
+        has_faults: true,
         workload: None,
         level: None,
         lock_policy: None,
@@ -46,6 +49,10 @@ const fn mutant(
 }
 
 impl Mutant {
+    const fn without_faults(self) -> Self {
+        Self { has_faults: false, ..self }
+    }
+
     const fn at(self, level: Isolation) -> Self {
         Self { level: Some(level), ..self }
     }
@@ -153,33 +160,43 @@ const ALL: &[Mutant] = &[
     .under(Kind::Tablets),
     mutant("no-recheck", "a row that has changed is not computed again", CommitWait, 100)
         .at(ReadCommitted)
-        .with_workload("moves"),
+        .with_workload("moves")
+        .without_faults(),
     mutant("write-from-stale-row", "a write starts from the snapshot's row", CommitWait, 100)
         .at(ReadCommitted)
-        .with_workload("moves"),
+        .with_workload("moves")
+        .without_faults(),
     mutant("statement-snapshot-reused", "all statements read the first snapshot", CommitWait, 100)
         .at(ReadCommitted)
-        .with_workload("locks"),
+        .with_workload("locks")
+        .without_faults(),
     mutant("no-first-updater-check", "the second writer of a row commits too", CommitWait, 100)
         .at(Snapshot)
-        .with_workload("columns"),
+        .with_workload("columns")
+        .without_faults(),
     mutant("foreign-key-at-snapshot", "a parent's DELETE misses new children", CommitWait, 100)
         .at(ReadCommitted)
-        .with_workload("references"),
+        .with_workload("references")
+        .without_faults(),
     mutant("deadlock-undetected", "no node searches for deadlocks", CommitWait, 100)
         .at(ReadCommitted)
         .with_policy(LockPolicy::Wait)
-        .with_workload("locks"),
+        .with_workload("locks")
+        .without_faults(),
     mutant("filter-column-not-locked", "a read locks only what it returns", CommitWait, 100)
-        .with_workload("columns"),
+        .with_workload("columns")
+        .without_faults(),
     mutant("generated-column-not-written", "a write omits generated columns", CommitWait, 100)
-        .with_workload("columns"),
+        .with_workload("columns")
+        .without_faults(),
 ];
 
 /// Runs seeds with each until one has violations.
 pub(super) fn hunt(args: &SimArgs, given: Concurrency, wanted: &str) -> Result<(), SimError> {
     let mut survivors = Vec::new();
-    for Mutant { name, what, protocol, within, kind, workload, level, lock_policy } in ALL {
+    for Mutant { name, what, protocol, within, kind, has_faults, workload, level, lock_policy } in
+        ALL
+    {
         if wanted != "all" && wanted != *name {
             continue;
         }
@@ -192,7 +209,7 @@ pub(super) fn hunt(args: &SimArgs, given: Concurrency, wanted: &str) -> Result<(
             workloads: workload
                 .map(|name| vec![name.to_owned()])
                 .or_else(|| args.workloads.clone()),
-            faults: None,
+            faults: (!has_faults).then(Vec::new),
             mutant: Some(name),
             ..Task::of(args, concurrency, seed)
         };
