@@ -1,4 +1,4 @@
-"""Checks random histories of several connections against serial runs on PostgreSQL.
+"""Checks random histories of several connections against PostgreSQL.
 
 See docs/histories.md.
 """

@@ -1,4 +1,4 @@
-"""Checks random histories of several connections against serial runs on PostgreSQL."""
+"""Checks random histories of several connections against PostgreSQL."""
 
 import argparse
 import os
@@ -13,6 +13,8 @@ from .cluster import Demo
 from .grammar import FEATURES, KINDS
 from .script import parse, render
 from .seeds import HISTORIES_PER_SEED, Options, Report, run_seed
+from .weak import grammar as weak_grammar
+from .weak import seeds as weak_seeds
 
 
 def positive(text: str) -> int:
@@ -27,23 +29,38 @@ def parse_arguments() -> argparse.Namespace:
     add("--seed", type=int, default=0, help="the first seed")
     add("--count", type=positive, default=100, help=f"histories, {HISTORIES_PER_SEED} per seed")
     add("--protocol", choices=("commit_wait", "two_phase", "calvin"), default="commit_wait")
+    add("--isolation", choices=("serializable", "postgres"), default="serializable")
+    add("--lock-policy", choices=("wait", "wound_wait"), default="wait")
     add("--jobs", type=positive, default=1, help="seeds that run at the same time")
     add("--topology", default="local", help="the demo's topology")
     add("--epsilon", default="0ms", help="the demo's clock uncertainty")
-    add("--features", nargs="+", choices=FEATURES, help="use these instead of a random subset")
+    features = sorted({*FEATURES, *weak_grammar.FEATURES})
+    add("--features", nargs="+", choices=features, help="use these instead of a random subset")
     add("--serial", action="store_true", help="look for dialect differences on one node")
     add("--shrink", type=int, default=60, help="attempts to shrink each failure")
     add("--replay", type=Path, metavar="FILE", help="run a script that a failure printed")
-    return parser.parse_args()
+    given = parser.parse_args()
+    is_weak = given.isolation == "postgres"
+    if is_weak and (given.serial or given.protocol != "commit_wait" or given.lock_policy != "wait"):
+        parser.error("--isolation postgres excludes --serial, and other protocols and policies")
+    known = weak_grammar.FEATURES if is_weak else FEATURES
+    if not set(given.features or ()) <= set(known):
+        parser.error(f"the features of --isolation {given.isolation} are {', '.join(known)}")
+    return given
 
 
 def run_script(demo: Demo, path: Path) -> bool:
-    chain = replay(demo, parse(path.read_text()))
-    print(render(chain.runs))
-    if chain.failure:
-        print(f"{chain.failure.kind}: {chain.failure.detail}")
-    failed = int(chain.failure is not None)
-    print(f"{len(chain.runs) - failed} passed, {failed} failed")
+    histories = parse(path.read_text())
+    if demo.isolation == "postgres":
+        runs, failure = weak_seeds.replay(demo, histories)
+    else:
+        chain = replay(demo, histories)
+        runs, failure = chain.runs, chain.failure
+    print(render(runs))
+    if failure:
+        print(f"{failure.kind}: {failure.detail}")
+    failed = int(failure is not None)
+    print(f"{len(runs) - failed} passed, {failed} failed")
     return not failed
 
 
@@ -54,9 +71,11 @@ def print_counts(title: str, counts: Counter[str]) -> None:
 def run_seeds(options: Options, first: int, count: int, jobs: int) -> bool:
     counts = [min(left, HISTORIES_PER_SEED) for left in range(count, 0, -HISTORIES_PER_SEED)]
     seeds = range(first, first + len(counts))
-    total = Report(statements=Counter({kind.name: 0 for kind in KINDS}))
+    is_weak = options.demo.isolation == "postgres"
+    kinds, runner = (weak_grammar.KINDS, weak_seeds.run_seed) if is_weak else (KINDS, run_seed)
+    total = Report(statements=Counter({kind.name: 0 for kind in kinds}))
     with ProcessPoolExecutor(jobs) as pool:
-        for report in pool.map(partial(run_seed, options), seeds, counts):
+        for report in pool.map(partial(runner, options), seeds, counts):
             total.histories.update(report.histories)
             total.transactions.update(report.transactions)
             total.statements.update(report.statements)
@@ -69,16 +88,24 @@ def run_seeds(options: Options, first: int, count: int, jobs: int) -> bool:
     seconds = (times.children_user + times.children_system) / run
     print(f"CPU time per history, without PostgreSQL: {seconds:.3f} s")
     passed, failed = total.histories["passed"], total.histories["failed"]
-    inconclusive = run - passed - failed > max(2, run // 20)
+    percent = 10 if is_weak else 5
+    inconclusive = run - passed - failed > max(2, run * percent // 100)
     if inconclusive:
-        print("more than 5% of the histories have no verdict")
+        print(f"more than {percent}% of the histories have no verdict")
     print(f"{passed} passed, {failed} failed")
     return not failed and not inconclusive
 
 
 def main() -> bool:
     given = parse_arguments()
-    demo = Demo(os.environ["MERIDIAN_BINARY"], given.protocol, given.topology, given.epsilon)
+    demo = Demo(
+        os.environ["MERIDIAN_BINARY"],
+        given.protocol,
+        given.topology,
+        given.epsilon,
+        given.isolation,
+        given.lock_policy,
+    )
     if given.replay:
         return run_script(demo, given.replay)
     options = Options(demo, given.features, given.serial, given.shrink)

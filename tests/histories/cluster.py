@@ -25,6 +25,14 @@ class Demo:
     protocol: str
     topology: str
     epsilon: str
+    isolation: str
+    lock_policy: str
+
+    @property
+    def flags(self) -> list[str]:
+        flags = ["--protocol", self.protocol, "--topology", self.topology]
+        flags += ["--epsilon", self.epsilon, "--isolation", self.isolation]
+        return [*flags, "--lock-policy", self.lock_policy]
 
     @property
     def respects_real_time(self) -> bool:
@@ -80,8 +88,7 @@ def is_ready(process: subprocess.Popen[bytes], log: Path) -> bool:
 @contextmanager
 def start(demo: Demo) -> Iterator[Cluster]:
     """Runs a new demo. If its ports are in use it exits, and others are tried."""
-    command = [demo.binary, "demo", "--ephemeral", "--http", "off", "--nodes", "3"]
-    command += ["--protocol", demo.protocol, "--topology", demo.topology, "--epsilon", demo.epsilon]
+    command = [demo.binary, "demo", "--ephemeral", "--http", "off", "--nodes", "3", *demo.flags]
     with tempfile.TemporaryDirectory() as folder:
         log = Path(folder, "log")
         for _ in range(START_ATTEMPTS):

@@ -48,6 +48,14 @@ class Connection:
     def close(self) -> None:
         self._pq.finish()
 
+    def another(self) -> "Connection":
+        """Opens another connection to the same database."""
+        return Connection(int(self._pq.port), self._pq.db.decode())
+
+    @property
+    def pid(self) -> int:
+        return self._pq.backend_pid
+
     @property
     def is_idle(self) -> bool:
         """Whether neither a statement nor a transaction is in progress."""

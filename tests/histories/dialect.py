@@ -1,6 +1,7 @@
 """Differences from PostgreSQL that the generator cannot avoid."""
 
 import re
+from collections import Counter
 
 from .model import CONFLICTS, Result, Step, Transaction
 
@@ -28,6 +29,12 @@ def agree(step: Step, observed: Result, expected: Result) -> bool:
             errors <= known and re.search(pattern, step.sql) for pattern, known in EQUIVALENT_ERRORS
         )
     return (observed.tag, observed.rows) == (expected.tag, expected.rows)
+
+
+def skipped_rows(step: Step, observed: Result, expected: Result) -> bool:
+    """Whether SKIP LOCKED has returned some of the rows of a serial run, which skips none."""
+    skips = step.sql.endswith("SKIP LOCKED") and not observed.error
+    return skips and Counter(observed.rows) < Counter(expected.rows)
 
 
 def saw_unfinished_index(transactions: list[Transaction]) -> bool:

@@ -13,17 +13,26 @@ from dataclasses import replace
 from itertools import chain, repeat
 from random import Random
 
-from .grammar import CREATE_ROLES, FEATURES, KINDS, NAMES, SCHEMA_MEMBERS, VALUES, Kind
+from .forms import expand
+from .grammar import (
+    CREATE_CELLS,
+    CREATE_ROLES,
+    FEATURES,
+    KINDS,
+    NAMES,
+    SCHEMA_MEMBERS,
+    VALUES,
+    Kind,
+)
 from .interleave import nest, shuffle
 from .model import SESSIONS, History, Step
 from .reference import NO_EFFECT, RESET, Reference
 
-PLACEHOLDER = re.compile(r"<(?:(other|new) )?(\w+)>")
-CHOICE = re.compile(r"\[([^][]*)]")
 # PostgreSQL refuses DDL on a table with pending deferred checks, and Meridian does not.
 OBJECT_IN_USE = "55006"
 RIVAL_CANDIDATES = 16
 PIVOT_CANDIDATES = 3
+WEIGHTS = {"insert": 2, "read_cell": 4, "filter_cell": 4, "write_cell": 4}
 
 
 class Generator:
@@ -39,8 +48,7 @@ class Generator:
             and (kind.effect == "create" or kind.name in ("select", "insert") or self._chance(0.85))
         ]
         self._weights = {
-            kind: random.choice((1, 1, 4)) * (2 if kind.name == "insert" else 1)
-            for kind in self._kinds
+            kind: random.choice((1, 1, 4)) * WEIGHTS.get(kind.name, 1) for kind in self._kinds
         }
         # Reading the state refreshes a node's catalog, so the other nodes are left alone.
         self._observer = random.randint(1, 3)
@@ -60,6 +68,8 @@ class Generator:
         for number, key in ((1, " CONSTRAINT pk1 PRIMARY KEY"), (2, "")):
             statements.append(f"CREATE TABLE t{number} (k int{key}, a int, b int)")
             statements.append(f"INSERT INTO t{number} VALUES <rows>")
+        if "cells" in self.features:
+            statements += CREATE_CELLS
         session = self._random.choice(SESSIONS)
         steps = [Step(session, self._expand(sql), "setup") for sql in statements]
         reference.run("; ".join(["BEGIN", *(step.sql for step in steps)]))
@@ -239,11 +249,7 @@ class Generator:
         return Step("", sql, kind.name, int(self._expand("<key>")) if "$1" in sql else None)
 
     def _expand(self, form: str) -> str:
-        while PLACEHOLDER.search(form):
-            form = PLACEHOLDER.sub(lambda match: self._fill(match[1], match[2]), form)
-        while CHOICE.search(form):
-            form = CHOICE.sub(lambda match: self._random.choice(match[1].split("|")), form)
-        return form
+        return expand(self._random, form, self._fill)
 
     def _fill(self, modifier: str | None, pool: str) -> str:
         # The reference cannot use an enum label in the history that adds it.

@@ -26,6 +26,13 @@ NAMES = {
 }
 SCHEMA_MEMBERS = ("table", "view", "sequence", "enum", "index")
 CREATE_ROLES = "CREATE ROLE role_a; CREATE ROLE role_b; CREATE ROLE role_o"
+# No other statement changes this table's definition.
+CREATE_CELLS = (
+    "CREATE TABLE t4 (k int CONSTRAINT pk4 PRIMARY KEY, a int, b int, c int DEFAULT 0,"
+    " g int GENERATED ALWAYS AS (a * 2) STORED)",
+    "INSERT INTO t4 (k, a, b) VALUES <rows>",
+)
+LOCK_MODE = "FOR [UPDATE|NO KEY UPDATE|SHARE|KEY SHARE]"
 
 # Sequences start at a multiple of a million, and only that multiple is compared.
 VALUES = {
@@ -41,6 +48,10 @@ VALUES = {
     "rows": "(1, 1, 2), (2, 2, 3), (3, 3, 1)",
     "references": "REFERENCES <table> (k)[|| ON DELETE CASCADE| ON DELETE SET NULL"
     "| ON UPDATE CASCADE]",
+    "mode": LOCK_MODE,
+    "lock": "<mode>[|| NOWAIT]",
+    "cell": "[a|b|c|g]",
+    "cell_rows": "[k = 1|k = 2|k = [1|2] AND <cell> < 5|<cell> > 3]",
     "privilege": "[SELECT|SELECT|ALL|ALL|INSERT|UPDATE|DELETE, TRUNCATE]",
     "owner": "OWNER TO [role_o|role_o|tester]",
     "path": "search_path = [<schema>, public|<schema>, public|public, <schema>]",
@@ -104,6 +115,49 @@ KINDS = (
         "INSERT INTO <table> (k, a) SELECT <key>, count(*) FROM <other table>",
     ),
     kind("lock_rows", "dml", "write", "SELECT * FROM <table> WHERE k = <key> FOR [UPDATE|SHARE]"),
+    kind(
+        "lock_modes",
+        "locks",
+        "write",
+        "SELECT [*|k|<column>] FROM <table> WHERE [k =|k >=|<column> =] <key> <lock>",
+        "SELECT x.a, y.b FROM <table> x JOIN <other table> y ON x.a = y.k <mode>[| OF x| OF y]",
+    ),
+    kind(
+        "lock_subquery",
+        "locks",
+        "write",
+        "SELECT sum(a) FROM (SELECT a FROM <table> WHERE k >= <key> <lock>) s",
+        "WITH w AS (SELECT k, a FROM <table> WHERE k = <key> <lock>) SELECT * FROM w",
+        "UPDATE <table> SET b = <n> WHERE k = (SELECT k FROM <table> ORDER BY a, k LIMIT 1 <lock>)",
+    ),
+    kind(
+        "skip_locked",
+        "locks",
+        "write",
+        "SELECT * FROM <table> WHERE k [=|>=] <key> <mode> SKIP LOCKED",
+    ),
+    kind("read_cell", "cells", "read", "SELECT [g|<cell>] FROM t4 WHERE k [=|=|>=] [1|2]"),
+    kind(
+        "filter_cell",
+        "cells",
+        "read",
+        "SELECT [k|c|count(*)] FROM t4 WHERE [|k = 1 AND ]<cell> > <n>",
+        "SELECT k FROM t4 ORDER BY <cell>, k LIMIT 1",
+    ),
+    kind(
+        "write_cell",
+        "cells",
+        "write",
+        "UPDATE t4 SET [a|a|b|c] = (<cell> + <n>) % 7 WHERE <cell_rows>[|| RETURNING *]",
+    ),
+    kind(
+        "copy_cell",
+        "cells",
+        "write",
+        "UPDATE t4 SET [a|b|c] = (SELECT [sum(<cell>) % 7|count(*)] FROM t4 WHERE <cell> > <n>)"
+        " WHERE k = [1|2|3]",
+        "INSERT INTO t4 (k) VALUES ([1|2]) ON CONFLICT (k) DO UPDATE SET [a|b|c] = <n>",
+    ),
     kind(
         "prepared_read",
         "prepared",

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 
 Row = tuple[str | None, ...]
 
-CONFLICTS = ("40001", "40P01")
+DEADLOCK = "40P01"
+CONFLICTS = ("40001", DEADLOCK, "55P03")
 IN_FAILED_TRANSACTION = "25P02"
 
 # A session's name is a letter and the number of its node.

@@ -4,6 +4,7 @@ A history is one transaction there, and each of its transactions is a subtransac
 and the generator can therefore backtrack, also over DDL.
 """
 
+import itertools
 import os
 import re
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ from dataclasses import replace
 from psycopg import pq
 
 from .connection import Connection
-from .dialect import agree
+from .dialect import agree, skipped_rows
 from .model import CONFLICTS, IN_FAILED_TRANSACTION, Result, Transaction
 
 RESET = "RESET ROLE; RESET search_path"
@@ -21,6 +22,7 @@ RESET = "RESET ROLE; RESET search_path"
 CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED"
 NO_EFFECT = "no effect"
 ROLE = re.compile(r"\brole_[a-z]\b")
+DATABASE_NUMBERS = itertools.count()
 
 
 class Reference(Connection):
@@ -73,7 +75,7 @@ class Reference(Connection):
             is_last = event is transaction.events[-1]
             if is_last and not expected.error and (deferred := self.ask(CHECK_DEFERRED)).error:
                 expected = deferred
-            if not agree(step, observed, expected):
+            if not agree(step, observed, expected) and not skipped_rows(step, observed, expected):
                 self.undo("replay")
                 return (
                     f"{step.session}: {step.text}\n"
@@ -88,8 +90,9 @@ class Reference(Connection):
 
 @contextmanager
 def empty_database() -> Iterator[Reference]:
-    """Creates a database in the server of `.ci/postgres`. A process can have one at a time."""
-    port, suffix = int(os.environ["MERIDIAN_TEST_POSTGRES"]), f"_of_{os.getpid()}"
+    """Creates a database in the server of `.ci/postgres`."""
+    port = int(os.environ["MERIDIAN_TEST_POSTGRES"])
+    suffix = f"_of_{os.getpid()}_{next(DATABASE_NUMBERS)}"
     database = f"histories{suffix}"
     with closing(Connection(port)) as admin:
         admin.run(f"CREATE DATABASE {database} TEMPLATE template0")

@@ -23,8 +23,7 @@ class Options:
 
     def command(self, seed: int, count: int) -> str:
         return (
-            f".ci/histories --seed {seed} --count {count} --protocol {self.demo.protocol}"
-            f" --topology {self.demo.topology} --epsilon {self.demo.epsilon}"
+            f".ci/histories --seed {seed} --count {count} {' '.join(self.demo.flags)}"
             + (" --serial" if self.serial else "")
             + (f" --features {' '.join(self.features)}" if self.features else "")
         )

@@ -76,6 +76,12 @@ class CheckerTest(unittest.TestCase):
         self.assertTrue(self.accepts("", ("a1", "TABLE t2", Result(error="42P01"))))
         self.assertTrue(self.accepts("", ("a1", WRITE, Result(error="40001"))))
 
+    def test_skip_locked_may_omit_rows_but_not_change_them(self) -> None:
+        skipping = f"{READ} FOR UPDATE SKIP LOCKED"
+        self.assertTrue(self.accepts("", ("a1", skipping, Result("SELECT 0"))))
+        self.assertFalse(self.accepts("", ("a1", skipping, value(2))))
+        self.assertFalse(self.accepts("", ("a1", f"{READ} FOR UPDATE", Result("SELECT 0"))))
+
     def test_final_state_covers_rows_and_catalog(self) -> None:
         for effect in (
             WRITE,

@@ -1,0 +1,1 @@
+"""Checks READ COMMITTED and REPEATABLE READ against the same interleaving on PostgreSQL."""
