@@ -5,6 +5,7 @@ mod reexecution;
 
 pub use login::Administrator;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -13,6 +14,8 @@ use meridian_truetime::EnvironmentExt;
 use meridian_txn::{CommitProtocol, Node};
 
 use self::reexecution::Reexecutor;
+use crate::activity::service::{ACTIVITY, ActivityService};
+use crate::activity::{Registration, Signal};
 use crate::cluster_view::ClusterView;
 use crate::context::SessionParameters;
 use crate::plan::Resources;
@@ -49,6 +52,9 @@ impl Engine {
         node.registry().register(SERVICE, Arc::new(fragments));
         let forwarded = ForwardService::new(weak.clone(), resources.clone());
         node.registry().register(session::FORWARD, Arc::new(forwarded));
+        let registry = Arc::clone(&engine.resources.connections);
+        let activity = ActivityService { node: weak.clone(), registry };
+        node.registry().register(ACTIVITY, Arc::new(activity));
         node.set_procedures(Arc::new(Reexecutor::new(weak.clone(), resources.clone())));
         node.env().spawn(CatalogCache::maintain(
             Arc::downgrade(&engine.resources.catalog),
@@ -75,6 +81,21 @@ impl Engine {
     #[must_use]
     pub fn planning_counts(&self) -> PlanningCounts {
         *self.resources.counts()
+    }
+
+    /// Reserves a process id for a connection from `address`. Its session must be opened with that id,
+    /// and then be given the result with [`Session::attach`]. `on_signal` must not block.
+    ///
+    /// # Errors
+    /// `53300` if the node has no free process id.
+    pub fn register_connection(
+        &self,
+        address: SocketAddr,
+        on_signal: impl Fn(Signal) + Send + Sync + 'static,
+    ) -> Result<Registration, SqlError> {
+        let node = self.resources.tablets.node();
+        let node = node.ok_or_else(|| SqlError::internal("the engine has no node"))?;
+        self.resources.connections.register((node.id(), node.env()), address, Box::new(on_signal))
     }
 
     /// A session of one client.

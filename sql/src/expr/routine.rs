@@ -17,7 +17,7 @@ use futures::channel::{mpsc, oneshot};
 use meridian_sql_catalog::{CatalogSnapshot, FunctionInfo, SequenceInfo};
 use meridian_sql_types::PgType::{Bool, Float8, Int4, Int8, Text, Unknown, Void};
 use meridian_sql_types::error::external;
-use meridian_sql_types::{PgType, SqlError};
+use meridian_sql_types::{BaseType, PgType, SqlError};
 
 use crate::tablets::advisory_locks::Hold;
 use crate::tree::Tree;
@@ -41,6 +41,10 @@ pub(crate) enum Routine {
     Unlock(Hold),
     UnlockAll,
     ResetStatistics,
+    BlockingPids,
+    CancelBackend,
+    TerminateBackend,
+    ClearSnapshot,
 }
 
 /// The parameter lists of a built-in routine. `Unknown` accepts any type.
@@ -59,6 +63,14 @@ impl Routine {
             (CURRENT_SETTING, _) => (Self::CurrentSetting, &[&[Text], &[Text, Bool]], Text),
             ("pg_sleep", _) => (Self::Sleep, &[&[Float8]], Void),
             ("pg_stat_statements_reset", _) => (Self::ResetStatistics, &[&[]], Void),
+            ("pg_blocking_pids", _) => {
+                (Self::BlockingPids, &[&[Int4]], PgType::Array(BaseType::Int4))
+            }
+            ("pg_cancel_backend", _) => (Self::CancelBackend, &[&[Int4]], Bool),
+            ("pg_terminate_backend", _) => {
+                (Self::TerminateBackend, &[&[Int4], &[Int4, Int8]], Bool)
+            }
+            ("pg_stat_clear_snapshot", _) => (Self::ClearSnapshot, &[&[]], Void),
             ("pg_advisory_unlock_all", _) => (Self::UnlockAll, &[&[]], Void),
             (_, "pg_advisory_lock" | "pg_advisory_xact_lock") => (Self::Lock(hold), KEYS, Void),
             (_, "pg_try_advisory_lock" | "pg_try_advisory_xact_lock") => {

@@ -28,6 +28,7 @@ use super::cache::Cache;
 use super::normalize::functional_dependencies;
 use super::scope::Relations;
 use super::{analyze, optimizer};
+use crate::activity::Registry;
 use crate::cluster_view::ClusterView;
 use crate::error_mapping::sql_error;
 use crate::exec::scan::ranges::MAX_RANGES;
@@ -57,6 +58,7 @@ pub(crate) struct Resources {
     pub(crate) sequences: Arc<Sequences>,
     pub(crate) write_counts: WriteCounts,
     pub(crate) statistics: StatementStatistics,
+    pub(crate) connections: Arc<Registry>,
     /// The functions that a fragment may call.
     pub(crate) functions: Arc<TaskContext>,
 }
@@ -117,6 +119,7 @@ impl Resources {
             sequences: Arc::default(),
             write_counts: WriteCounts::default(),
             statistics: StatementStatistics::default(),
+            connections: Arc::default(),
             functions,
         }))
     }

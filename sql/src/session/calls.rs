@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use datafusion::common::ScalarValue::{self, Boolean, Float64, Int64, Utf8};
+use datafusion::common::ScalarValue::{self, Boolean, Float64, Int32, Int64, Utf8};
 use datafusion::common::TableReference;
 use futures::future::BoxFuture;
 use meridian_sql_catalog::SequenceInfo;
@@ -12,8 +12,10 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::EnvironmentExt;
 use meridian_txn::waits::{Cause, Span};
 
+use super::backends;
 use super::holdings::HoldingsSlot;
 use super::nested::Nested;
+use crate::activity::{Signal, WaitEvent};
 use crate::context::{Host, StatementContext};
 use crate::expr::Routine;
 use crate::plan::Scope;
@@ -41,6 +43,9 @@ impl Host for SessionHost {
                 let mut nested = Nested { context };
                 plpgsql::call_function(&mut nested, id, arguments).await
             }),
+            Routine::BlockingPids | Routine::CancelBackend | Routine::TerminateBackend => {
+                Box::pin(async move { on_backend(context, routine, &arguments).await })
+            }
             _ => Box::pin(async move { self.built_in(context, routine, &arguments).await }),
         }
     }
@@ -93,7 +98,14 @@ impl SessionHost {
             (Sleep, [Float64(Some(seconds))]) => {
                 context.before_irreversible_call().await?;
                 let duration = Duration::try_from_secs_f64(seconds.clamp(0.0, MAX_SLEEP));
+                let own = context.resources().connections.get(context.backend().pid);
+                let _waiting = own.map(|own| own.wait(WaitEvent::Sleep));
                 context.tablets().env().sleep(duration.unwrap_or_default()).await;
+                context.observer.forget();
+                Ok(void())
+            }
+            (Routine::ClearSnapshot, []) => {
+                context.observer.forget();
                 Ok(void())
             }
             (Routine::ResetStatistics, []) => {
@@ -145,6 +157,27 @@ impl SessionHost {
             }
         }
     }
+}
+
+/// Runs one of the functions that take a process id.
+async fn on_backend(
+    context: &mut StatementContext,
+    routine: Routine,
+    arguments: &[ScalarValue],
+) -> Result<ScalarValue, SqlError> {
+    let signal = if routine == Routine::CancelBackend { Signal::Cancel } else { Signal::Terminate };
+    let (pid, timeout) = match (routine, arguments) {
+        (Routine::BlockingPids, [Int32(pid)]) => {
+            return backends::blocking_pids(context, *pid).await;
+        }
+        (_, [Int32(Some(pid))]) => (*pid, 0),
+        (_, [Int32(Some(pid)), Int64(Some(timeout))]) => (*pid, *timeout),
+        _ => return Ok(Boolean(None)),
+    };
+    let timeout = u64::try_from(timeout).map(Duration::from_millis).map_err(|_| {
+        SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "\"timeout\" must not be negative")
+    })?;
+    backends::signal(context, pid, signal, timeout).await.map(ScalarValue::from)
 }
 
 async fn set_config(

@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use meridian_sql_parser::build;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_types::{SqlError, SqlState};
+use meridian_txn::ClientSession;
 
 use super::{Session, timing};
 use crate::bind::copy::{copied_columns, readable_columns};
@@ -103,12 +104,14 @@ impl CopyIn {
         if self.rows.rows.is_empty() {
             return Ok(());
         }
+        let _busy = session.context.client().map(ClientSession::busy);
+        let explain = session.context.conflict_explainer();
         if self.batch.is_none() && self.taken >= MANY && !self.locked {
-            write::lock_copied(&session.context, &self.rows).await?;
+            write::lock_copied(&session.context, &self.rows).await.map_err(&explain)?;
             self.locked = true;
         }
         let added = write::copy(&mut session.context, &self.rows, self.batch.is_some()).await;
-        self.count += added.map_err(|error| self.so_far(error))?;
+        self.count += added.map_err(|error| self.so_far(explain(error)))?;
         self.taken += self.rows.rows.len() as u64;
         self.rows.rows.clear();
         self.bytes = 0;

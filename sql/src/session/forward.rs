@@ -88,6 +88,8 @@ struct Request {
     types: Vec<PgType>,
     /// Its parameters as a row, if it has any.
     values: Option<Vec<u8>>,
+    /// The client's process id, under which the statement's locks and waits are shown.
+    pid: i32,
     user: String,
     database: String,
     settings: BTreeMap<String, String>,
@@ -275,6 +277,7 @@ impl Session {
             sql: text.to_owned(),
             types: parameters.types.clone(),
             values: row_of(&parameters.values)?,
+            pid: self.context.backend().pid,
             user: self.context.resolved_user(),
             database: self.context.resolved_database(),
             settings,
@@ -394,7 +397,7 @@ async fn run(
     {
         statement = Statement::of(Arc::from(inner.clone()));
     }
-    let backend = Backend::default();
+    let backend = Backend { pid: request.pid, ..Backend::default() };
     let parameters = SessionParameters { user, database, backend, options };
     let mut session = Session::new(StatementContext::new(Arc::clone(resources), parameters)?);
     session.is_guest = true;

@@ -4,6 +4,7 @@
 //! [`Kind`] in the parser crate, and an arm in `Session::dispatch`.
 
 mod auto_parameters;
+mod backends;
 mod calls;
 mod copy;
 pub(crate) mod cursors;
@@ -16,6 +17,7 @@ mod nested;
 mod prepare;
 mod replan;
 mod state;
+mod status;
 mod timing;
 mod utility;
 
@@ -44,6 +46,7 @@ use self::forward::Forwarded;
 use self::holdings::HoldingsSlot;
 use self::prepare::same_columns;
 use self::timing::Timing;
+use crate::activity::Registration;
 use crate::admin::cluster_call;
 use crate::bind::Unbound;
 use crate::context::{Series, SessionParameters, StatementContext};
@@ -71,6 +74,8 @@ pub struct Session {
     /// Whether the settings of its role and database are in effect.
     has_started: bool,
     timing: Timing,
+    /// Dropped last, so the session is listed until it has let go of its transaction.
+    registration: Option<Registration>,
 }
 
 impl Session {
@@ -93,6 +98,7 @@ impl Session {
             host,
             has_started: false,
             timing: Timing::default(),
+            registration: None,
         }
     }
 
@@ -124,6 +130,9 @@ impl Session {
         series: Series,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
+            if series == Series::Part {
+                self.publish(|_| ());
+            }
             let timer = self.start_timer(prepared);
             let outcome = timer.time(self.execute_untimed(prepared, parameters, series)).await;
             let explain = self.context.conflict_explainer();

@@ -2,12 +2,13 @@
 //!
 //! A cancel request arrives on its own connection, with the process id and the secret that the
 //! session received at startup. It interrupts the session's current statement, and has no effect on
-//! an idle session.
+//! an idle session. `pg_cancel_backend` and `pg_terminate_backend` arrive as [`Signal`]s from the engine.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use meridian_sql::Signal;
 use tokio::sync::Notify;
 
 /// A session's ear for cancel requests.
@@ -15,6 +16,7 @@ use tokio::sync::Notify;
 pub struct Cancel {
     requested: AtomicBool,
     wake: Notify,
+    terminate: Notify,
 }
 
 impl Cancel {
@@ -28,6 +30,20 @@ impl Cancel {
         // A wake-up may be left over from before `arm`; the flag decides.
         while !self.requested.swap(false, Ordering::AcqRel) {
             self.wake.notified().await;
+        }
+    }
+
+    /// Completes when the session has to end.
+    pub async fn terminated(&self) {
+        self.terminate.notified().await;
+    }
+
+    /// Delivers another session's signal.
+    pub fn signal(&self, signal: Signal) {
+        if signal == Signal::Terminate {
+            self.terminate.notify_one();
+        } else {
+            self.request();
         }
     }
 
@@ -47,18 +63,10 @@ struct Entries {
 }
 
 impl Sessions {
-    /// Registers a session until the returned value is dropped. Its number is random, like its
-    /// secret, so that a cancel request sent to the wrong node does not hit a session there.
-    pub fn enter(self: &Arc<Self>, chance: u64) -> Registered {
-        let mut entries = self.lock();
+    /// Registers a session until the returned value is dropped. Its secret is made from `chance`.
+    pub fn enter(self: &Arc<Self>, pid: i32, chance: u64, cancel: Arc<Cancel>) -> Registered {
         let secret = u32::try_from(chance & u64::from(u32::MAX)).unwrap_or(0).cast_signed();
-        let mut pid = i32::try_from(chance >> 33).unwrap_or(0);
-        while pid == 0 || entries.running.contains_key(&pid) {
-            pid = if pid == i32::MAX { 1 } else { pid + 1 };
-        }
-        let cancel = Arc::new(Cancel::default());
-        entries.running.insert(pid, (secret, Arc::clone(&cancel)));
-        drop(entries);
+        self.lock().running.insert(pid, (secret, Arc::clone(&cancel)));
         Registered { sessions: Arc::clone(self), pid, secret, cancel }
     }
 
@@ -70,13 +78,6 @@ impl Sessions {
         {
             cancel.request();
         }
-    }
-
-    /// Interrupts a session, as another one asks for; whether there is one of that number.
-    pub fn cancel_any(&self, pid: i32) -> bool {
-        let entries = self.lock();
-        let running = entries.running.get(&pid);
-        running.inspect(|(_, cancel)| cancel.request()).is_some()
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -98,7 +99,11 @@ pub struct Registered {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        self.sessions.lock().running.remove(&self.pid);
+        let running = &mut self.sessions.lock().running;
+        // A new session may have got the process id while this connection was closing.
+        if running.get(&self.pid).is_some_and(|(_, cancel)| Arc::ptr_eq(cancel, &self.cancel)) {
+            running.remove(&self.pid);
+        }
     }
 }
 
@@ -111,8 +116,7 @@ mod tests {
     #[test]
     fn only_the_right_secret_cancels_and_only_what_runs_now() {
         let sessions = Arc::new(Sessions::default());
-        let (a, b) = (sessions.enter(11), sessions.enter(22));
-        assert_ne!(a.pid, b.pid);
+        let (a, b) = (sessions.enter(1, 11, Arc::default()), sessions.enter(2, 22, Arc::default()));
         a.cancel.arm();
         sessions.cancel(a.pid, 22);
         sessions.cancel(b.pid, 22);
@@ -128,8 +132,11 @@ mod tests {
     #[test]
     fn a_session_that_left_is_forgotten() {
         let sessions = Arc::new(Sessions::default());
-        let pid = sessions.enter(1).pid;
+        let (old, new) =
+            (sessions.enter(1, 11, Arc::default()), sessions.enter(1, 22, Arc::default()));
+        drop(old);
+        assert_eq!(sessions.lock().running.len(), 1);
+        drop(new);
         assert!(sessions.lock().running.is_empty());
-        assert_ne!(sessions.enter(1 << 40).pid, pid);
     }
 }

@@ -23,7 +23,7 @@ use super::error::{End, Severity, bad_text, encode_error, encode_notice};
 use super::extended::Portals;
 use super::frontend::Message;
 use super::rows::{self, Format};
-use super::wire::{Interrupt, Wire};
+use super::wire::{Interrupt, Wire, going_down};
 
 /// Why a message wasn't carried out.
 #[derive(Debug)]
@@ -75,9 +75,11 @@ where
 
     /// Serves the client to the end of its session.
     pub async fn serve(mut self) {
-        let end = match self.converse().await {
-            Ok(()) => End::Gone,
-            Err(end) => end,
+        let cancel = Arc::clone(&self.cancel);
+        let end = tokio::select! {
+            biased;
+            () = cancel.terminated() => going_down(),
+            ended = self.converse() => ended.err().unwrap_or(End::Gone),
         };
         // What the session holds is given back before the client's goodbye is waited for.
         let Self { wire, session, portals, .. } = self;
@@ -108,7 +110,7 @@ where
                     self.ready().await?;
                     continue;
                 }
-                Message::Query(sql) => (true, self.query(&sql).await),
+                Message::Query(sql) => (true, self.query(&Arc::new(sql)).await),
                 Message::FunctionCall => (true, Err(no_function_calls().into())),
                 Message::NotUtf8 { simple, bytes } => (simple, Err(bad_text(&bytes).into())),
                 other => (false, self.extended(other).await),
@@ -166,7 +168,8 @@ where
     }
 
     /// Runs the statements of a simple query, up to the first that fails.
-    async fn query(&mut self, sql: &str) -> Result<(), Failure> {
+    async fn query(&mut self, sql: &Arc<String>) -> Result<(), Failure> {
+        self.session.report_query(sql);
         self.session.forget("");
         let statements = self.session.parse(sql)?;
         if statements.is_empty() {
@@ -290,6 +293,7 @@ where
 
     /// Sends `ReadyForQuery` and everything before it.
     async fn ready(&mut self) -> Result<(), End> {
+        self.session.report_idle();
         self.report_notices();
         let latest: BTreeMap<_, _> = self.session.take_parameter_changes().into_iter().collect();
         for (name, value) in latest {

@@ -30,7 +30,11 @@ where
         self.put(Backend::CopyInResponse(begins))?;
         self.wire.flush().await?;
         loop {
-            match self.receive().await? {
+            let message = {
+                let _waiting = self.session.report_client_wait();
+                self.receive().await?
+            };
+            match message {
                 Message::CopyData(data) => {
                     let taken = self.wire.run(&self.cancel, self.session.copy(&data)).await;
                     self.uninterrupted(taken).await??;

@@ -6,6 +6,7 @@
 //! to the Sync are one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql::types::{SessionFormat, binary, text};
@@ -59,7 +60,7 @@ where
     /// Carries out a message of the extended protocol.
     pub(super) async fn extended(&mut self, message: Message) -> Result<(), Failure> {
         match message {
-            Message::Parse { name, sql, types } => self.parse(name, &sql, &types).await,
+            Message::Parse { name, sql, types } => self.parse(name, &Arc::new(sql), &types).await,
             Message::Bind(bind) => self.bind(bind),
             Message::Describe(Target::Statement(name)) => self.describe_statement(&name),
             Message::Describe(Target::Portal(name)) => self.describe_portal(&name),
@@ -141,7 +142,13 @@ where
         self.portals.0.insert(name.to_owned(), portal);
     }
 
-    async fn parse(&mut self, name: String, sql: &str, types: &[u32]) -> Result<(), Failure> {
+    async fn parse(
+        &mut self,
+        name: String,
+        sql: &Arc<String>,
+        types: &[u32],
+    ) -> Result<(), Failure> {
+        self.session.report_query(sql);
         if name.is_empty() {
             self.session.forget("");
         }
@@ -237,6 +244,7 @@ where
     async fn execute_portal(&mut self, name: &str, limit: i32) -> Result<(), Failure> {
         let mut portal = self.portals.0.remove(name).ok_or_else(|| no_portal(name))?;
         let limit = u64::try_from(limit).ok().filter(|rows| *rows > 0);
+        self.session.report_statement(&portal.statement);
         let outcome = self.run_portal(name, &mut portal, limit).await;
         self.portals.0.insert(name.to_owned(), portal);
         if let Some(tag) = outcome? {

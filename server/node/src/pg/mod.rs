@@ -48,7 +48,7 @@ mod wire;
 
 pub use authentication::Security;
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
-use self::cancel::Sessions;
+use self::cancel::{Cancel, Sessions};
 use self::connection::Connection;
 use self::error::End;
 use self::pending::Pending;
@@ -155,7 +155,7 @@ impl FrontEnd {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((socket, from)) => self.admit(socket, from.ip()),
+                Ok((socket, from)) => self.admit(socket, from),
                 Err(error) => {
                     // Out of file descriptors, most likely: some will come free.
                     tracing::warn!(%error, "could not accept a connection");
@@ -165,8 +165,8 @@ impl FrontEnd {
         }
     }
 
-    fn admit(&self, socket: TcpStream, from: IpAddr) {
-        let mut ticket = self.pending.enter(from, self.limits.sessions);
+    fn admit(&self, socket: TcpStream, from: SocketAddr) {
+        let mut ticket = self.pending.enter(from.ip(), self.limits.sessions);
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "no TCP_NODELAY");
         }
@@ -174,7 +174,7 @@ impl FrontEnd {
         self.env.spawn(async move {
             tokio::select! {
                 () = ticket.displaced() => {}
-                () = front_end.greet(socket) => {}
+                () = front_end.greet(socket, from) => {}
             }
         });
     }
@@ -194,26 +194,28 @@ impl FrontEnd {
     }
 
     /// Takes a connection to its session.
-    async fn greet(&self, socket: TcpStream) {
+    async fn greet(&self, socket: TcpStream, from: SocketAddr) {
         let (reader, writer) = socket.into_split();
         let mut wire = self.wire(reader, writer);
-        let ended = match self.env.timeout(self.limits.startup, self.negotiate(&mut wire)).await {
-            Ok(Ok(opened)) => return self.start(wire, opened),
-            Ok(Err(end)) => end,
-            Err(_) => {
-                End::fatal(SqlState::PROTOCOL_VIOLATION, "canceling authentication due to timeout")
-            }
-        };
+        let ended =
+            match self.env.timeout(self.limits.startup, self.negotiate(&mut wire, from)).await {
+                Ok(Ok(opened)) => return self.start(wire, opened),
+                Ok(Err(end)) => end,
+                Err(_) => End::fatal(
+                    SqlState::PROTOCOL_VIOLATION,
+                    "canceling authentication due to timeout",
+                ),
+            };
         wire.close(ended).await;
     }
 
     /// Encrypts the connection, authenticates the client and opens its session.
-    async fn negotiate(&self, wire: &mut Socket) -> Result<Opened, End> {
+    async fn negotiate(&self, wire: &mut Socket, from: SocketAddr) -> Result<Opened, End> {
         let mut encryption =
             if self.security.is_some() { Encryption::Required } else { Encryption::Unavailable };
         loop {
             match (startup::negotiate(wire, encryption).await?, &self.security) {
-                (Request::Session(wishes), _) => return self.open(wishes, wire).await,
+                (Request::Session(wishes), _) => return self.open(wishes, wire, from).await,
                 (Request::Cancel { pid, secret }, _) => {
                     self.sessions.cancel(pid, secret);
                     return Err(End::Gone);
@@ -236,7 +238,12 @@ impl FrontEnd {
     }
 
     /// Makes a session, and writes the greeting.
-    async fn open(&self, wishes: Startup, wire: &mut Socket) -> Result<Opened, End> {
+    async fn open(
+        &self,
+        wishes: Startup,
+        wire: &mut Socket,
+        from: SocketAddr,
+    ) -> Result<Opened, End> {
         let (engine, env) = (self.node)().ok_or_else(|| {
             End::fatal(SqlState::CANNOT_CONNECT_NOW, "the node behind this port is stopped")
         })?;
@@ -248,20 +255,23 @@ impl FrontEnd {
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
             End::fatal(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
         })?;
-        let registered = self.sessions.enter(env.random());
-        let sessions = Arc::clone(&self.sessions);
-        let cancel = Arc::new(move |pid| sessions.cancel_any(pid));
+        let cancel = Arc::new(Cancel::default());
+        let signaled = Arc::clone(&cancel);
+        let registration = engine.register_connection(from, move |signal| signaled.signal(signal));
+        let registration = registration.map_err(End::Fatal)?;
+        let registered = self.sessions.enter(registration.pid(), env.random(), cancel);
         let parameters = SessionParameters {
             user: wishes.user,
             database: wishes.database,
-            backend: Backend { pid: registered.pid, cancel },
+            backend: Backend { pid: registered.pid, ..Backend::default() },
             options: wishes.settings,
         };
         let session = match self.security {
             Some(_) => engine.authenticated_session(parameters).await,
             None => engine.session(parameters),
         };
-        let session = session.map_err(End::Fatal)?;
+        let mut session = session.map_err(End::Fatal)?;
+        session.attach(registration);
         startup::accept(
             session.reported_parameters(),
             (registered.pid, registered.secret),

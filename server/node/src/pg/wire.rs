@@ -183,8 +183,8 @@ async fn shut_down(shutdown: &mut watch::Receiver<bool>) {
     }
 }
 
-/// PostgreSQL's words for it.
-fn going_down() -> End {
+/// The end of a session that is terminated, or whose server stops.
+pub fn going_down() -> End {
     End::Fatal(SqlError::new(
         SqlState::ADMIN_SHUTDOWN,
         "terminating connection due to administrator command",
@@ -248,7 +248,7 @@ mod tests {
     fn waits_are_interrupted_by_a_cancellation_and_by_the_end_of_either_side() {
         with_wire(16, |mut it| async move {
             let sessions = Arc::new(Sessions::default());
-            let session = sessions.enter(1);
+            let session = sessions.enter(7, 1, Arc::default());
             let never = std::future::pending::<()>;
             assert!(matches!(it.wire.run(&session.cancel, async { 5 }).await, Ok(5)));
             sessions.cancel(session.pid, 1);

@@ -104,7 +104,7 @@ fn definition_of(factor: &TableFactor) -> Option<&'static Definition> {
 fn is_always_empty(definition: &Definition) -> bool {
     match definition.schema {
         "information_schema" => information_schema::of(definition.name).is_none(),
-        _ => rows::of(definition.name).is_none() && definition.name != rows::labels::RELATION,
+        _ => rows::is_always_empty(definition.name),
     }
 }
 

@@ -82,6 +82,12 @@ impl Listing {
             None if definition.name == rows::labels::RELATION => {
                 rows::labels::rows(state, definition).await.map_err(external)?
             }
+            None if definition.name == rows::activity::RELATION => {
+                rows::activity::rows(state, definition).await
+            }
+            None if definition.name == rows::locks::RELATION => {
+                rows::locks::rows(state, definition).await
+            }
             None => Vec::new(),
         };
         self.select(&rows)

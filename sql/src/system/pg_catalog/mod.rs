@@ -40,6 +40,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_sql_catalog::{Authority, CatalogChanges, CatalogSnapshot};
 
 use self::state::CatalogState;
+use crate::activity::Observer;
 use crate::statement_statistics::StatementStatistics;
 use crate::tablets::Tablets;
 
@@ -90,6 +91,14 @@ impl PgCatalog {
     ) -> Self {
         if let Some(world) = Arc::get_mut(&mut self.world) {
             (world.statements, world.statistics) = (statements.clone(), statistics.clone());
+        }
+        self
+    }
+
+    /// The same with the sessions and locks of the cluster.
+    pub(crate) fn with_observer(mut self, observer: &Arc<Observer>) -> Self {
+        if let Some(world) = Arc::get_mut(&mut self.world) {
+            world.observer = Some(Arc::clone(observer));
         }
         self
     }

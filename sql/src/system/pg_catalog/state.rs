@@ -16,6 +16,7 @@ use meridian_sql_types::PgType;
 
 use super::definition::{self, Definition};
 use super::{NamedStatements, viewdef};
+use crate::activity::Observer;
 use crate::exec::cursors::Cursors;
 use crate::statement_statistics::StatementStatistics;
 use crate::tablets::Tablets;
@@ -57,7 +58,8 @@ const VIEWS: u32 = 16_000;
 pub struct Backend {
     /// What `pg_backend_pid()` answers.
     pub pid: i32,
-    /// Cancels what another connection of the port runs; false if there is none of that number.
+    /// Cancels the statement of a session that is not registered with the engine; false if there is
+    /// none of that number.
     pub cancel: Arc<dyn Fn(i32) -> bool + Send + Sync>,
 }
 
@@ -144,6 +146,7 @@ pub(crate) struct CatalogState {
     pub(super) changes: Arc<CatalogChanges>,
     pub(super) statements: NamedStatements,
     pub(super) statistics: StatementStatistics,
+    pub(super) observer: Option<Arc<Observer>>,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<(Vec<String>, Lookups)>,
 }
@@ -210,6 +213,7 @@ impl CatalogState {
             changes: Arc::default(),
             statements: NamedStatements::default(),
             statistics: StatementStatistics::default(),
+            observer: None,
             namespaces,
             search_path,
         }

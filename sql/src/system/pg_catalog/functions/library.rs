@@ -236,7 +236,7 @@ fn serial_sequence(world: &CatalogState, args: &[Value]) -> Outcome {
     Ok(owned.map(|(sequence, _)| name(sequence)).into())
 }
 
-/// Interrupts what another session of the same node runs, as the protocol's cancel does.
+/// For catalogs that are used without an engine. A session's plans call the routine of this name.
 fn cancel_backend(world: &CatalogState, args: &[Value]) -> Outcome {
     let backend = &client(world)?.backend;
     let pid = args[0].as_int().and_then(|pid| i32::try_from(pid).ok());

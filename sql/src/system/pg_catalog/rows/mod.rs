@@ -1,9 +1,11 @@
-//! The rows of the relations in `pg_catalog`. A relation without a function here is always empty.
+//! The rows of the relations in `pg_catalog`.
 
+pub(super) mod activity;
 mod constraints;
 pub(super) mod dependencies;
 mod fixed;
 pub(crate) mod labels;
+pub(super) mod locks;
 pub(super) mod prepared;
 mod roles;
 mod routines;
@@ -31,7 +33,11 @@ pub(super) type Row = Vec<Value>;
 /// Makes the rows of one relation.
 pub(super) type Rows = fn(&CatalogState, &Definition) -> Vec<Row>;
 
-/// What makes the rows of a relation of `pg_catalog`; nothing if it never has any.
+pub(crate) fn is_always_empty(name: &str) -> bool {
+    of(name).is_none() && ![labels::RELATION, activity::RELATION, locks::RELATION].contains(&name)
+}
+
+/// What makes the rows of a relation of `pg_catalog`, unless it has none or must ask other nodes.
 pub(crate) fn of(name: &str) -> Option<Rows> {
     Some(match name {
         "pg_am" => fixed::access_methods,
