@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::benchmarks::{Retries, RetryCause};
 use crate::client::{Client, ClientError};
 
 /// How a session is asked.
@@ -16,7 +17,15 @@ pub(crate) struct Report {
     number: Option<u64>,
     /// How often the server retried the transaction.
     #[serde(default)]
-    pub retries: u64,
+    retries: u64,
+    retries_by_cause: Option<Retries>,
+}
+
+impl Report {
+    /// The server's retries. Earlier versions do not name their causes.
+    pub fn retries(&self) -> Retries {
+        self.retries_by_cause.clone().unwrap_or_else(|| [(RetryCause::Other, self.retries)].into())
+    }
 }
 
 /// The report and phases of a session's last commit; `None` if the server gives none.

@@ -7,6 +7,7 @@
 // Proving that a future is `Send` descends through the whole node and DataFusion's plans.
 #![recursion_limit = "256"]
 
+mod activity;
 mod admin;
 mod bind;
 pub mod cluster_view;
@@ -36,11 +37,12 @@ mod tests;
 mod tree;
 mod write;
 
+pub use activity::{Registration, Signal};
 #[doc(hidden)]
 pub use compat::*;
-pub use context::SessionParameters;
 pub use context::settings::SERVER_VERSION;
 pub use context::transaction::Series;
+pub use context::{RetryCounter, SessionParameters};
 pub use copy::writer::CopyWriter;
 pub use datafusion::arrow;
 pub use datafusion::common::ScalarValue;

@@ -22,11 +22,13 @@
 //! * *Throughput* counts the transactions that succeed during the window, whenever they started. The
 //!   work done after the window closes does not raise it.
 
+pub mod anomalies;
 mod common;
 mod downtime;
 mod driver;
 pub mod micro;
 mod open_loop;
+mod retries;
 pub mod rows;
 pub mod script;
 mod session;
@@ -44,12 +46,15 @@ pub mod ycsb;
 use async_trait::async_trait;
 use std::time::Duration;
 
+use self::anomalies::AnomalyCounts;
+use crate::checkers::Isolation;
 use crate::client::{Client, ClientError, Environment, Reply};
 
 pub use common::Crowd;
 pub use downtime::Downtime;
 pub use driver::{Window, drive};
 pub use open_loop::{Arrivals, drive_at_rate};
+pub use retries::{Retries, RetryCause};
 pub(crate) use statements::add_waits;
 pub use statements::{StatementSample, StatementTotals, Waits};
 pub use statistics::{Done, Latencies, Measured, Phases, Record, Second};
@@ -73,6 +78,16 @@ pub trait Terminal: Client {
     /// What the last statement has waited for, if the server has said so.
     fn last_waits(&self) -> Option<Waits> {
         None
+    }
+
+    /// The cause of the last error, if the server has sent one.
+    fn last_cause(&self) -> Option<RetryCause> {
+        None
+    }
+
+    /// The server's own retries since the session's last commit, as far as they are known.
+    fn unreported_retries(&self) -> Retries {
+        Retries::new()
     }
 
     /// Whether the next transaction should open another session, because a better server is available.
@@ -191,6 +206,17 @@ pub trait Benchmark: Send + Sync {
     /// Warnings about its own configuration.
     fn notes(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// The anomalies of the transactions that started in the window, if it counts them. They belong to
+    /// the first of its kinds.
+    fn anomalies(&self, _window: Window) -> Option<AnomalyCounts> {
+        None
+    }
+
+    /// The weakest level at which it has no [violations](Self::violations).
+    fn needs(&self) -> Isolation {
+        Isolation::ReadCommitted
     }
 
     /// What its rows contradict, in words: nothing, if they are as its transactions must leave them.

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures::lock::Mutex;
 
 use super::tally::Started;
-use super::{Ended, Phases, Tally, Task, Terminal, Terminals};
+use super::{Ended, Phases, Retries, RetryCause, Tally, Task, Terminal, Terminals};
 use crate::client::{ClientError, Environment, Outcome};
 use crate::commit::{self, Report};
 use crate::workloads::recorder::below;
@@ -58,13 +58,23 @@ pub(super) struct Session<'a> {
     terminals: &'a dyn Terminals,
     region: usize,
     tally: &'a Tally,
-    connection: Option<Connection>,
+    connection: Option<Connection<'a>>,
 }
 
-struct Connection {
+struct Connection<'a> {
+    tally: &'a Tally,
+    /// The latest transaction.
+    started: Started,
     terminal: Box<dyn Terminal>,
     /// The last report that was read. The server repeats it until the next commit.
     last_commit: Option<(Report, Phases)>,
+}
+
+impl Drop for Connection<'_> {
+    /// Counts the server's retries of a transaction that never commits on this connection.
+    fn drop(&mut self) {
+        self.tally.retried(self.started, &self.terminal.unreported_retries());
+    }
 }
 
 impl<'a> Session<'a> {
@@ -90,14 +100,14 @@ impl<'a> Session<'a> {
                 started = self.tally.restarted(started, environment.now());
             }
             let pauses = Pauses { environment, tally: self.tally, started: Mutex::new(started) };
-            let result = self.attempt(task, &pauses).await;
+            let result = self.attempt(task, started, &pauses).await;
             started = pauses.started.into_inner();
             self.tally.executed(started, task.take_statements());
             let error = match result {
                 Ok(ended) => {
                     self.tally.succeeded(started, environment.now(), attempts, ended);
                     if let Some((retries, phases)) = self.new_commit().await {
-                        self.tally.retried(started, retries);
+                        self.tally.retried(started, &retries);
                         self.tally.committed(started, &phases);
                     }
                     return true;
@@ -113,28 +123,36 @@ impl<'a> Session<'a> {
                 self.new_commit().await;
                 return false;
             }
+            let cause = self.connection.as_ref().and_then(|it| it.terminal.last_cause());
             self.recover(&error).await;
             sleep_about(environment, backoff).await;
             backoff = (backoff * 2).min(LONGEST_BACKOFF);
             attempts = attempts.saturating_add(1);
-            self.tally.retried(started, 1);
+            self.tally.retried(started, &[(cause.unwrap_or(RetryCause::Other), 1)].into());
         }
     }
 
     async fn attempt(
         &mut self,
         task: &dyn Task,
+        started: Started,
         environment: &dyn Environment,
     ) -> Result<Ended, ClientError> {
         self.connection.take_if(|it| it.terminal.should_reconnect());
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => match self.terminals.open(self.region).await {
-                Ok(terminal) => self.connection.insert(Connection { terminal, last_commit: None }),
+                Ok(terminal) => self.connection.insert(Connection {
+                    tally: self.tally,
+                    started,
+                    terminal,
+                    last_commit: None,
+                }),
                 // No statement was sent, so a retry is safe.
                 Err(error) => return Err(ClientError { outcome: Outcome::Retry, ..error }),
             },
         };
+        connection.started = started;
         task.attempt_in(&mut *connection.terminal, environment).await
     }
 
@@ -150,11 +168,11 @@ impl<'a> Session<'a> {
 
     /// The server's retries and the phases of the last commit, if there was one since the previous
     /// call. It also runs during the warm-up, whose last commit would otherwise look new.
-    async fn new_commit(&mut self) -> Option<(u64, Phases)> {
+    async fn new_commit(&mut self) -> Option<(Retries, Phases)> {
         let connection = self.connection.as_mut().filter(|_| self.tally.reads_commit_reports())?;
         let report = commit::report(&mut *connection.terminal).await?;
         let is_new = connection.last_commit.as_ref() != Some(&report);
         let (report, phases) = connection.last_commit.insert(report);
-        is_new.then_some((report.retries, *phases))
+        is_new.then(|| (report.retries(), *phases))
     }
 }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 
 use super::common::{spread, values};
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
+use crate::checkers::Isolation;
 use crate::client::{ClientError, Environment};
 use crate::rng::Chance;
 
@@ -108,6 +109,11 @@ impl Benchmark for SmallBank {
         // Savings are taken from as well as added to.
         let amount = if kind == 2 && chance.below(2) == 0 { -100 * amount } else { amount };
         Some(Job::new(kind, think, Drawn { kind, customer, other, amount }))
+    }
+
+    /// A withdrawal checks the balance that it then changes.
+    fn needs(&self) -> Isolation {
+        Isolation::Snapshot
     }
 
     async fn violations(&self, terminal: &mut dyn Terminal) -> Result<Vec<String>, ClientError> {

@@ -10,8 +10,8 @@ use super::downtime::{self, Stalls};
 use super::statements::Statements;
 use super::statistics::{DIGITS, float};
 use super::{
-    Done, Downtime, Ended, Latencies, Measured, Phases, Record, Seat, Second, StatementSample,
-    StatementTotals, Window,
+    Done, Downtime, Ended, Latencies, Measured, Phases, Record, Retries, Seat, Second,
+    StatementSample, StatementTotals, Window, retries,
 };
 use crate::client::ClientError;
 
@@ -26,6 +26,12 @@ pub(super) struct Started {
     began: Duration,
     /// How many pauses the current attempt has made, and when it resumed after the last.
     step: (usize, Duration),
+}
+
+impl Started {
+    fn client(self) -> (usize, usize, u64) {
+        (self.kind, self.seat.region, self.seat.number)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,13 +58,13 @@ struct Counts {
     latencies: Option<Histogram<u64>>,
     rolled_back: u64,
     failed: u64,
-    retries: u64,
+    retries: Retries,
     completed: u64,
     phases: PhaseSum,
 }
 
 impl Counts {
-    fn done(&self, kind: usize, region: usize) -> Done {
+    fn done(&self, kind: usize, region: usize, retries: u64) -> Done {
         let latencies = self.latencies.as_ref().map(Latencies::from).unwrap_or_default();
         Done {
             kind,
@@ -67,7 +73,7 @@ impl Counts {
             latencies,
             rolled_back: self.rolled_back,
             failed: self.failed,
-            retries: self.retries,
+            retries,
             phases: self.phases.mean(),
             commits: self.phases.commits,
             completed: Some(self.completed),
@@ -81,7 +87,8 @@ struct State {
     counts: BTreeMap<(usize, usize), Counts>,
     /// A closed loop's transactions from the warm-up that have not ended before the window closes.
     /// Their clients start none within the window, and would otherwise be missing from the results.
-    stalled: BTreeMap<(usize, usize), u64>,
+    /// Holds their retries by type, region and client.
+    stalled: BTreeMap<(usize, usize, u64), Retries>,
     failures: BTreeMap<String, u64>,
     phases: PhaseSum,
     /// The open transactions at the start, middle and end of the window.
@@ -104,17 +111,31 @@ impl State {
         self.stalls.entry((started.kind, started.step.0, started.seat.region)).or_default()
     }
 
+    fn stalled(&self, kind: usize, region: usize) -> impl Iterator<Item = &Retries> {
+        self.stalled.range((kind, region, 0)..(kind, region + 1, 0)).map(|(_, retries)| retries)
+    }
+
+    fn retries(&self, kind: usize, region: usize) -> Retries {
+        let mut sum =
+            self.counts.get(&(kind, region)).map(|it| it.retries.clone()).unwrap_or_default();
+        for own in self.stalled(kind, region) {
+            retries::add(&mut sum, own);
+        }
+        sum
+    }
+
     /// The results by transaction type and region.
     fn done(&self) -> Vec<Done> {
-        let stalled = self.stalled.iter().filter(|(_, count)| **count > 0).map(|(key, _)| key);
-        let keys: BTreeSet<_> = self.counts.keys().chain(stalled).collect();
+        let stalled = self.stalled.keys().map(|&(kind, region, _)| (kind, region));
+        let keys: BTreeSet<_> = self.counts.keys().copied().chain(stalled).collect();
         let none = Counts::default();
         let done = |key: &(usize, usize)| {
-            let mut done = self.counts.get(key).unwrap_or(&none).done(key.0, key.1);
-            done.unfinished += self.stalled.get(key).unwrap_or(&0);
+            let retries = self.retries(key.0, key.1).values().sum();
+            let mut done = self.counts.get(key).unwrap_or(&none).done(key.0, key.1, retries);
+            done.unfinished += self.stalled(key.0, key.1).count() as u64;
             done
         };
-        keys.into_iter().map(done).collect()
+        keys.iter().map(done).collect()
     }
 }
 
@@ -179,21 +200,17 @@ impl Tally {
         if let Some(mut state) = self.lock_for(started) {
             state.counts(started).started += 1;
         }
-        self.change_stalled(started, |stalled| *stalled += 1);
-        started
-    }
-
-    fn change_stalled(&self, started: Started, change: impl FnOnce(&mut u64)) {
         let mut state = self.lock();
-        if started.began < self.window.from && !state.is_open_loop {
-            change(state.stalled.entry((started.kind, started.seat.region)).or_default());
+        if began < self.window.from && !state.is_open_loop {
+            state.stalled.insert(started.client(), Retries::new());
         }
+        started
     }
 
     fn ended(&self, started: Started, at: Duration) {
         self.change_backlog(at.max(started.began), |backlog| *backlog -= 1);
         if at < self.window.until {
-            self.change_stalled(started, |stalled| *stalled -= 1);
+            self.lock().stalled.remove(&started.client());
         }
     }
 
@@ -266,9 +283,11 @@ impl Tally {
         }
     }
 
-    pub(super) fn retried(&self, started: Started, retries: u64) {
+    pub(super) fn retried(&self, started: Started, retries: &Retries) {
         if let Some(mut state) = self.lock_for(started) {
-            state.counts(started).retries += retries;
+            retries::add(&mut state.counts(started).retries, retries);
+        } else if let Some(sum) = self.lock().stalled.get_mut(&started.client()) {
+            retries::add(sum, retries);
         }
     }
 
@@ -299,6 +318,16 @@ impl Tally {
         self.lock().statements.totals()
     }
 
+    /// The retries of each transaction type and region.
+    pub(crate) fn retries(&self) -> Vec<(usize, usize, Retries)> {
+        let state = self.lock();
+        state
+            .done()
+            .iter()
+            .map(|it| (it.kind, it.region, state.retries(it.kind, it.region)))
+            .collect()
+    }
+
     /// The outages of each region, once the drivers have returned.
     #[must_use]
     pub fn downtime(&self) -> Vec<Downtime> {
@@ -317,11 +346,12 @@ impl Tally {
         };
         let window = self.window.length();
         let arrivals = state.counts.values().map(|counts| counts.started).sum();
+        let done = state.done();
         Measured {
             window,
-            done: state.done(),
             failures: state.failures.clone(),
-            retries: state.counts.values().map(|counts| counts.retries).sum(),
+            retries: done.iter().map(|done| done.retries).sum(),
+            done,
             phases: state.phases.mean(),
             seconds: state.seconds.iter().map(second).collect(),
             records: state.records.clone(),
@@ -334,6 +364,7 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::benchmarks::RetryCause;
 
     #[test]
     fn a_client_that_is_stuck_for_the_whole_window_counts_as_unfinished() {
@@ -341,6 +372,7 @@ mod tests {
         let tally = Tally::new(second(0), Window { from: second(2), until: second(8) }, false);
         for (region, ends) in [(0, Some(1)), (1, Some(3)), (2, Some(9)), (3, None)] {
             let started = tally.start(0, Seat { region, number: 0 }, second(1));
+            tally.retried(started, &[(RetryCause::Wound, 5)].into());
             if let Some(at) = ends {
                 tally.succeeded(started, second(at), 1, Ended::Committed);
             }
@@ -348,5 +380,6 @@ mod tests {
         let done = tally.measured().done;
         let unfinished: Vec<_> = done.iter().map(|done| (done.region, done.unfinished)).collect();
         assert_eq!(unfinished, [(1, 0), (2, 1), (3, 1)]);
+        assert_eq!(done.iter().map(|done| done.retries).collect::<Vec<_>>(), [0, 5, 5]);
     }
 }

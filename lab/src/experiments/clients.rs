@@ -1,13 +1,15 @@
-//! The keys that say where a run's clients connect. They extend [`Settings`], whose released fields cannot grow.
+//! The keys that say where a run's clients connect, and how they are isolated. They extend
+//! [`Settings`], whose released fields cannot grow.
 
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
 use super::workload::Problem;
+use super::{IsolationLevel, IsolationMode, LockPolicy, Settings};
 
-pub(super) const KEYS: [&str; 3] = ["url", "in-place", "failover"];
+pub(super) const KEYS: [&str; 5] =
+    ["url", "in-place", "failover", "isolation-level", "isolation_level"];
 
-/// Where the clients of a run connect.
+/// Where the clients of a run connect, and how they are isolated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -19,6 +21,14 @@ pub struct ClientSettings {
     pub in_place: bool,
     /// Whether clients move to the nearest region that answers.
     pub failover: bool,
+    /// What the levels mean in a simulated cluster.
+    pub isolation: IsolationMode,
+    /// The level that the sessions ask for.
+    #[serde(alias = "isolation_level", skip_serializing_if = "Option::is_none")]
+    pub isolation_level: Option<IsolationLevel>,
+    /// The lock policy of a simulated cluster.
+    #[serde(alias = "lock_policy")]
+    pub lock_policy: LockPolicy,
 }
 
 impl ClientSettings {
@@ -50,6 +60,11 @@ impl ClientSettings {
                 self.failover && workload == "pairs",
                 "failover",
                 "the workload pairs has no failover",
+            ),
+            (
+                self.isolation_level.is_some() && workload == "pairs",
+                "isolation-level",
+                "the workload pairs has no isolation-level",
             ),
             (
                 is_on_server && workload == "pairs",

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{ClientSettings, Clocks, FaultKind, Load, Protocol, Service, Settings};
+use super::{
+    ClientSettings, Clocks, FaultKind, IsolationLevel, IsolationMode, Load, LockPolicy, Protocol,
+    Service, Settings,
+};
 use crate::benchmarks::ycsb::Distribution;
 
 /// A setting that a run has, and why it has no effect there, if so.
@@ -13,8 +16,37 @@ type Verdict = (String, Option<String>);
 
 /// A warning for each setting that has no effect in any of the runs that have it.
 pub(crate) fn warnings<'a>(runs: impl Iterator<Item = &'a Settings>) -> Vec<String> {
+    ineffective(runs.flat_map(verdicts))
+}
+
+/// The same for the isolation level and the lock policy of simulated clusters.
+pub(super) fn of_concurrency<'a>(
+    runs: impl Iterator<Item = (&'a Settings, &'a ClientSettings)>,
+) -> Vec<String> {
+    let verdicts =
+        runs.filter(|(_, clients)| clients.url.is_none()).flat_map(|(settings, clients)| {
+            let is_calvin = settings.protocol == Protocol::Calvin;
+            let has_levels = clients.isolation == IsolationMode::Postgres;
+            let is_weak =
+                clients.isolation_level.is_some_and(|it| it != IsolationLevel::Serializable);
+            let calvin = (is_calvin, "Calvin runs every level as serializable");
+            let mode = (!has_levels, "every level is serializable unless isolation is postgres");
+            [
+                verdict("isolation", has_levels, &[calvin]),
+                verdict("isolation-level", is_weak, &[calvin, mode]),
+                verdict(
+                    "lock-policy",
+                    clients.lock_policy != LockPolicy::Wait,
+                    &[(is_calvin, "Calvin orders transactions in advance")],
+                ),
+            ]
+        });
+    ineffective(verdicts.flatten())
+}
+
+fn ineffective(verdicts: impl Iterator<Item = Verdict>) -> Vec<String> {
     let mut all: BTreeMap<String, Option<String>> = BTreeMap::new();
-    for (setting, reason) in runs.flat_map(verdicts) {
+    for (setting, reason) in verdicts {
         let is_effective = reason.is_none();
         all.entry(setting).or_insert(reason).take_if(|_| is_effective);
     }
@@ -27,7 +59,7 @@ pub(crate) fn warnings<'a>(runs: impl Iterator<Item = &'a Settings>) -> Vec<Stri
 pub(super) fn of_failover<'a>(
     runs: impl Iterator<Item = (&'a Settings, &'a ClientSettings)>,
 ) -> Option<String> {
-    let reasons = runs.filter_map(|(settings, ClientSettings { url, failover, in_place: _ })| {
+    let reasons = runs.filter_map(|(settings, ClientSettings { url, failover, .. })| {
         let has = |kinds: &[FaultKind]| settings.faults.iter().any(|it| kinds.contains(&it.what));
         let all_answer =
             url.is_none() && !has(&[FaultKind::Crash, FaultKind::Stop, FaultKind::Pause]);

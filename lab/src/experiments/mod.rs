@@ -19,6 +19,7 @@
 
 mod bandwidth;
 mod clients;
+mod concurrency;
 pub(crate) mod effects;
 mod limits;
 pub mod outcome;
@@ -31,6 +32,7 @@ use std::fmt;
 pub use crate::benchmarks::rows::Operation;
 pub use bandwidth::Bandwidth;
 pub use clients::ClientSettings;
+pub use concurrency::{IsolationLevel, IsolationMode, LockPolicy};
 pub use limits::{MAX_CLIENTS, MAX_NODES};
 pub use settings::{Clocks, Fault, FaultKind, Protocol, Service, Settings, Span, region_list};
 pub use sweep::Experiment;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
-use crate::benchmarks::{Downtime, Measured, StatementTotals, Tally};
+use super::{IsolationLevel, LockPolicy, Settings};
+use crate::benchmarks::anomalies::AnomalyCounts;
+use crate::benchmarks::{Downtime, Measured, Retries, StatementTotals, Tally};
 
 /// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,13 +54,38 @@ pub struct RunDetails {
     pub statements: Vec<StatementTotals>,
     /// The outages of each region that has clients.
     pub downtime: Vec<Downtime>,
+    /// How transactions were isolated, and what came of it.
+    #[serde(default)]
+    pub concurrency: Concurrency,
+}
+
+/// The isolation of a run, with its retries and anomalies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Concurrency {
+    /// The sessions' default level, if it is known.
+    pub level: Option<IsolationLevel>,
+    /// The lock policy; `None` under Calvin and on a running server.
+    pub policy: Option<LockPolicy>,
+    /// The indexes of a transaction type and a region, and their retries.
+    pub retries: Vec<(usize, usize, Retries)>,
+    /// The anomalies of the measured transactions, if the workload counts them.
+    pub anomalies: Option<AnomalyCounts>,
+    /// How many findings of the checkers the level permits; `None` if the run was not checked.
+    pub permitted: Option<u64>,
 }
 
 impl RunDetails {
     /// What the clients have measured, without a cluster.
     #[must_use]
     pub fn of(tally: &Tally) -> Self {
-        Self { statements: tally.statements(), downtime: tally.downtime(), ..Self::default() }
+        let concurrency = Concurrency { retries: tally.retries(), ..Concurrency::default() };
+        Self {
+            statements: tally.statements(),
+            downtime: tally.downtime(),
+            concurrency,
+            ..Self::default()
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::clients::{self, server_name};
+use super::concurrency::CLUSTER_KEYS;
 use super::limits::{MAX_COMBINATIONS, MAX_RUNS};
 use super::{ClientSettings, ExperimentError, Settings, effects};
 
@@ -75,8 +76,9 @@ impl Experiment {
             clients: Vec::new(),
             ignored,
         };
+        let further_keys = || clients::KEYS.into_iter().chain(CLUSTER_KEYS);
         if let Some(key) =
-            clients::KEYS.iter().find(|it| experiment.lines.contains_key(&format!("workload.{it}")))
+            further_keys().find(|it| experiment.lines.contains_key(&format!("workload.{it}")))
         {
             return Err(experiment.error(key, &format!("{key} belongs above [workload]")));
         }
@@ -100,7 +102,7 @@ impl Experiment {
             values.reverse();
             let clients = ClientSettings::deserialize(toml::de::Deserializer::from(table.clone()))
                 .map_err(failed)?;
-            for key in clients::KEYS {
+            for key in further_keys() {
                 table.get_mut().remove(key);
             }
             let settings = Settings::deserialize(toml::de::Deserializer::from(table));
@@ -154,7 +156,7 @@ impl Experiment {
         self.clients.get(run).cloned().unwrap_or_default()
     }
 
-    /// A warning for each key that has no effect because of where the clients connect.
+    /// A warning for each key that has no effect because of the [`ClientSettings`].
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
         let ignored = self
@@ -162,7 +164,10 @@ impl Experiment {
             .iter()
             .map(|key| format!("{key} has no effect: it does not apply to a running server"));
         let runs = self.runs.iter().map(|(_, settings)| settings).zip(&self.clients);
-        ignored.chain(effects::of_failover(runs)).collect()
+        ignored
+            .chain(effects::of_failover(runs.clone()))
+            .chain(effects::of_concurrency(runs))
+            .collect()
     }
 
     /// What is wrong with the value of a key, which may be one that the file doesn't have.
@@ -387,7 +392,7 @@ clients = [1, 8]
         let error = wrong("name = \"rows\"", "name = \"row\"");
         assert_eq!(
             error,
-            "x.toml, line 9: there is no workload \"row\"; there are rows, pairs, tpcc, tpcb, ycsb, smallbank, micro"
+            "x.toml, line 9: there is no workload \"row\"; there are rows, pairs, tpcc, tpcb, ycsb, smallbank, micro, anomalies"
         );
         let error = wrong("name = \"waits\"", "name = \"waits");
         assert!(error.starts_with("x.toml, line 2: "), "{error}");

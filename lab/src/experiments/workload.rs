@@ -122,7 +122,7 @@ pub struct Load {
 /// How many rows a partition of `micro` has, if nothing is said.
 pub const MICRO: u64 = 1_000;
 
-/// The built-in workloads. The user's own is called `script`.
+/// The built-in workloads, apart from `anomalies`. The user's own is called `script`.
 pub const WORKLOADS: [&str; 7] = ["rows", "pairs", "tpcc", "tpcb", "ycsb", "smallbank", "micro"];
 
 impl Load {
@@ -145,7 +145,8 @@ impl Load {
 
     /// A parameter that is given, although a workload of this name does not have it.
     fn foreign(&self) -> Option<&'static str> {
-        const CROWD: &[&str] = &["rows", "tpcb", "ycsb", "smallbank", "micro", "script"];
+        const CROWD: &[&str] =
+            &["rows", "tpcb", "ycsb", "smallbank", "micro", "anomalies", "script"];
         const PARTS: &[&str] = &["tpcb", "ycsb", "smallbank", "micro"];
         let parameters: &[(&str, &[&str], bool)] = &[
             ("script", &["script"], !self.script.is_empty()),
@@ -158,7 +159,7 @@ impl Load {
             ("operation", &["rows"], self.operation.is_some()),
             ("participants", &["rows"], self.participants.is_some()),
             ("spread", &["rows"], self.spread.is_some()),
-            ("hot", &["rows", "smallbank", "micro"], self.hot.is_some()),
+            ("hot", &["rows", "smallbank", "micro", "anomalies"], self.hot.is_some()),
             ("warehouses", &["tpcc"], self.warehouses.is_some()),
             ("terminals", &["tpcc"], self.terminals.is_some()),
             ("scale", &["tpcc", "tpcb"], self.scale.is_some()),
@@ -181,9 +182,12 @@ impl Load {
 
     /// Checks the name, and that the parameters belong to it and to each other.
     pub(super) fn check(&self) -> Result<(), Problem> {
-        if !WORKLOADS.contains(&self.name.as_str()) && self.name != "script" {
+        if !WORKLOADS.contains(&self.name.as_str())
+            && !["anomalies", "script"].contains(&self.name.as_str())
+        {
             let known = WORKLOADS.join(", ");
-            let problem = format!("there is no workload {:?}; there are {known}", self.name);
+            let problem =
+                format!("there is no workload {:?}; there are {known}, anomalies", self.name);
             return Err(("workload.name", problem));
         }
         if let Some(key) = self.foreign() {

@@ -1,6 +1,7 @@
 //! Results as people and programs read them: tables, plots, and a page with both.
 
 mod caveats;
+mod concurrency;
 mod downtime;
 #[cfg(test)]
 mod fixtures;
@@ -15,13 +16,14 @@ mod tables;
 mod timeline;
 mod warnings;
 
+pub use concurrency::{conflicts, guarantees};
 pub use downtime::downtime;
 pub use page::{page, page_with_details};
-pub use plots::{Plot, plots};
-pub use rows::{COLUMNS, Row, csv, records, rows};
+pub use plots::{Plot, plots, plots_with_details};
+pub use rows::{COLUMNS, Row, csv, csv_with_details, records, rows};
 pub use sheet::Sheet;
 pub use statements::statements;
-pub use summary::{SummaryRow, summary_csv, summary_rows};
+pub use summary::{SummaryRow, summary_csv, summary_csv_with_details, summary_rows};
 pub use timeline::{Arrow, Lane, Step, Timeline};
 pub use warnings::warnings;
 
@@ -46,11 +48,6 @@ impl Protocol {
             Self::Calvin => "strict serializability regardless of clocks",
         }
     }
-}
-
-/// The guarantee of a run's protocol. That of a running server is unknown.
-fn guarantee(run: &Run) -> &'static str {
-    if run.settings.is_on_server() { "" } else { run.settings.protocol.guarantee() }
 }
 
 /// A protocol's name in prose and legends.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::plots::{findings, headline_count};
 use super::summary::cells;
 use super::warnings::runs_where;
-use super::{Plot, distinct, downtime, escaped, statements, tables, warnings};
+use super::{Plot, conflicts, distinct, downtime, escaped, statements, tables, warnings};
 use crate::experiments::Settings;
 use crate::experiments::outcome::{ClusterState, Results, Run, RunDetails};
 
@@ -71,7 +71,7 @@ pub fn page_with_details(results: &Results, plots: &[Plot], runs: &[RunDetails])
     let (headlines, others) = plots.split_at(headline_count(plots));
     page.extend(headlines.iter().map(figure));
     if !settings.is_some_and(Settings::is_on_server) {
-        page += &tables::guarantees(results);
+        page += &tables::guarantees(results, runs);
     }
     let warnings = warnings(results);
     if !warnings.is_empty() {
@@ -85,6 +85,9 @@ pub fn page_with_details(results: &Results, plots: &[Plot], runs: &[RunDetails])
                  Percentiles come from the merged histograms.";
     }
     page += &format!("</p>\n{}", tables::summary(results, &cells));
+    page.extend(
+        conflicts(results, runs).map(|it| format!("<h2>Retries and anomalies</h2>\n{}", it.html())),
+    );
     page.extend(downtime(results, runs).as_ref().map(downtime::html));
     page.extend(statements(results, runs).as_ref().map(statements::html));
     page += &measured_clusters(results, runs);

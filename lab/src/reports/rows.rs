@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{float, guarantee, millis};
+use super::concurrency::{self, NUMBERS, TEXTS};
+use super::{float, millis};
 use crate::benchmarks::{Done, Latencies, Measured, Phases, Record};
-use crate::experiments::outcome::{Outcome, Results, Run};
+use crate::experiments::outcome::{Outcome, Results, Run, RunDetails};
 
 /// A row of results. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
@@ -216,24 +217,45 @@ pub(super) fn field(text: &str) -> String {
     format!("{guard}{text}")
 }
 
+/// The columns of texts and numbers after [`COLUMNS`]. Without details there is only the guarantee.
+pub(super) fn further_columns(
+    details: &[RunDetails],
+) -> (&'static [&'static str], &'static [(&'static str, usize)]) {
+    if details.is_empty() { (&TEXTS[..1], &[]) } else { (&TEXTS, NUMBERS) }
+}
+
 /// The rows as CSV, with a header.
 #[must_use]
 pub fn csv(results: &Results) -> String {
-    let columns = COLUMNS.iter().map(|(name, _)| (*name).to_owned());
+    csv_with_details(results, &[])
+}
+
+/// The same, with the further columns that come from the details of each run.
+#[must_use]
+pub fn csv_with_details(results: &Results, details: &[RunDetails]) -> String {
+    let (texts, numbers) = further_columns(details);
+    let columns = COLUMNS.iter().map(|it| &it.0).chain(texts).chain(numbers.iter().map(|it| &it.0));
+    let columns = columns.map(ToString::to_string);
     let swept = results.swept.iter().map(|name| field(name));
     let header = [
         ["run".to_owned()].into_iter().chain(swept).collect::<Vec<_>>(),
         vec!["transaction".to_owned(), "region".to_owned()],
     ]
     .concat();
-    let mut text = header.into_iter().chain(columns).collect::<Vec<_>>().join(",") + ",guarantee\n";
-    for row in rows(results) {
+    let mut text = header.into_iter().chain(columns).collect::<Vec<_>>().join(",") + "\n";
+    let scopes = results.runs.chunks(1).flat_map(Scope::all);
+    for (row, scope) in rows(results).into_iter().zip(scopes) {
         let values = row.values.iter().map(|value| field(value)).collect::<Vec<_>>();
         let names = [field(&row.transaction), field(&row.region)];
         let fields =
             [row.run.to_string()].into_iter().chain(values).chain(names).chain(row.shown());
-        let guarantee = field(guarantee(&results.runs[row.run - 1]));
-        let _ = writeln!(text, "{},{guarantee}", fields.collect::<Vec<_>>().join(","));
+        let (run, details) = (&results.runs[row.run - 1], details.get(row.run - 1));
+        let texts = concurrency::texts(run, details).into_iter().take(texts.len()).map(field);
+        let numbers = numbers.iter().map(|(name, digits)| {
+            formatted(details.and_then(|it| concurrency::number(scope, it, name)), *digits)
+        });
+        let _ =
+            writeln!(text, "{}", fields.chain(texts).chain(numbers).collect::<Vec<_>>().join(","));
     }
     text
 }

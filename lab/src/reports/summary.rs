@@ -1,10 +1,10 @@
 //! One row for each configuration, transaction type and region, over all repetitions.
 
 use super::interval::{ci95, mean};
-use super::rows::{COLUMNS, QUANTILES, Scope, column, field, formatted};
-use super::{guarantee, millis};
+use super::rows::{COLUMNS, QUANTILES, Scope, column, field, formatted, further_columns};
+use super::{concurrency, millis};
 use crate::experiments::Protocol;
-use crate::experiments::outcome::{Results, Run};
+use crate::experiments::outcome::{Results, Run, RunDetails};
 
 /// A row of the summary. Times are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,10 +31,12 @@ pub(super) struct Cell<'a> {
     pub scope: Scope,
     /// The repetitions; at least one.
     pub runs: &'a [Run],
+    /// Their details, or none.
+    pub details: &'a [RunDetails],
 }
 
 impl<'a> Cell<'a> {
-    fn new(runs: &'a [Run], scope: Scope, keys: usize) -> Self {
+    fn new(runs: &'a [Run], details: &'a [RunDetails], scope: Scope, keys: usize) -> Self {
         let each: Vec<_> = runs.iter().map(|run| scope.numbers(&run.outcome)).collect();
         let samples = |at: usize| each.iter().filter_map(|run| run[at]).collect::<Vec<f64>>();
         let (mut numbers, ci95): (Vec<_>, Vec<_>) =
@@ -53,7 +55,7 @@ impl<'a> Cell<'a> {
             numbers,
             ci95,
         };
-        Self { row, scope, runs }
+        Self { row, scope, runs, details }
     }
 
     pub fn number(&self, name: &str) -> Option<f64> {
@@ -88,10 +90,18 @@ pub(super) fn configurations(results: &Results) -> impl Iterator<Item = &[Run]> 
 }
 
 pub(super) fn cells(results: &Results) -> Vec<Cell<'_>> {
+    cells_with_details(results, &[])
+}
+
+pub(super) fn cells_with_details<'a>(
+    results: &'a Results,
+    mut details: &'a [RunDetails],
+) -> Vec<Cell<'a>> {
     let keys = keys(results).len();
     configurations(results)
         .flat_map(|runs| {
-            Scope::all(runs).into_iter().map(move |scope| Cell::new(runs, scope, keys))
+            let own = details.split_off(..runs.len()).unwrap_or_default();
+            Scope::all(runs).into_iter().map(move |scope| Cell::new(runs, own, scope, keys))
         })
         .collect()
 }
@@ -105,12 +115,21 @@ pub fn summary_rows(results: &Results) -> Vec<SummaryRow> {
 /// The summary as CSV, with a header. Each column of numbers is followed by its `_ci95`.
 #[must_use]
 pub fn summary_csv(results: &Results) -> String {
+    summary_csv_with_details(results, &[])
+}
+
+/// The same, with the further columns that come from the details of each run.
+#[must_use]
+pub fn summary_csv_with_details(results: &Results, details: &[RunDetails]) -> String {
+    let (further_texts, further_numbers) = further_columns(details);
+    let with_interval = |(name, _): &(&str, usize)| [(*name).to_owned(), format!("{name}_ci95")];
     let mut header: Vec<String> = keys(results).iter().map(|key| field(key)).collect();
     header.extend(["transaction", "region", "repetitions"].map(str::to_owned));
-    header
-        .extend(COLUMNS.iter().flat_map(|(name, _)| [(*name).to_owned(), format!("{name}_ci95")]));
-    let mut text = header.join(",") + ",guarantee\n";
-    for cell in cells(results) {
+    header.extend(COLUMNS.iter().flat_map(with_interval));
+    header.extend(further_texts.iter().map(ToString::to_string));
+    header.extend(further_numbers.iter().flat_map(with_interval));
+    let mut text = header.join(",") + "\n";
+    for cell in cells_with_details(results, details) {
         let row = &cell.row;
         let texts = row.values.iter().chain([&row.transaction, &row.region]);
         let mut fields: Vec<String> = texts.map(|text| field(text)).collect();
@@ -119,7 +138,11 @@ pub fn summary_csv(results: &Results) -> String {
             // The mean of counts is not an integer.
             fields.extend([row.numbers[at], row.ci95[at]].map(|n| formatted(n, 2.max(*digits))));
         }
-        fields.push(field(guarantee(&cell.runs[0])));
+        let texts = concurrency::texts(&cell.runs[0], cell.details.first());
+        fields.extend(texts.into_iter().take(further_texts.len()).map(field));
+        for samples in further_numbers.iter().map(|(name, _)| cell.samples(name)) {
+            fields.extend([mean(&samples), ci95(&samples)].map(|n| formatted(n, 2)));
+        }
         text += &(fields.join(",") + "\n");
     }
     text

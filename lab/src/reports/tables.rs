@@ -3,8 +3,8 @@
 use super::rows::{COLUMNS, formatted, rows};
 use super::summary::{Cell, keys};
 use super::warnings::LEAST_SAMPLES;
-use super::{distinct, escaped, float, protocol_label};
-use crate::experiments::outcome::Results;
+use super::{concurrency, escaped, float, protocol_label};
+use crate::experiments::outcome::{Results, RunDetails};
 
 /// Longer tables are cut off; the CSV files have all rows.
 const MAX_ROWS: usize = 2_000;
@@ -62,13 +62,13 @@ fn headings(keys: &[String]) -> Vec<&str> {
 }
 
 /// The guarantee of each protocol that ran.
-pub(super) fn guarantees(results: &Results) -> String {
-    let protocols = distinct(results.runs.iter().map(|run| run.settings.protocol));
-    let lines = protocols.into_iter().map(|protocol| {
-        let texts = [protocol_label(protocol), protocol.name(), protocol.guarantee()];
+pub(super) fn guarantees(results: &Results, details: &[RunDetails]) -> String {
+    let protocols = concurrency::guarantees(results, details);
+    let lines = protocols.into_iter().map(|(protocol, [guarantee, level, policy])| {
+        let texts = [protocol_label(protocol), protocol.name(), level, policy, guarantee];
         (texts.map(str::to_owned).into(), Vec::new())
     });
-    table(&["protocol", "setting", "guarantee"], &[], lines)
+    table(&["protocol", "setting", "level", "lock policy", "guarantee"], &[], lines)
 }
 
 /// The main columns of the summary.

@@ -34,7 +34,7 @@ impl StatementContext {
         self.high_water.raise(txn.seen());
         let at = committed.inspect_err(|error| self.monitor.note_error(&txn_error(error)))?;
         let (protocol, path, report) = (self.settings.protocol(), txn.commit_path(), txn.report());
-        self.record_commit(at, LastCommit { protocol, path, report, retries: 0 });
+        self.record_commit(at, LastCommit { protocol, path, report, ..LastCommit::default() });
         Ok(at)
     }
 

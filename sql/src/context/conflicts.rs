@@ -10,17 +10,28 @@ use super::StatementContext;
 use crate::error_mapping::txn_error;
 
 impl StatementContext {
-    /// A function that adds the cause to a conflict of the current transaction.
-    pub(crate) fn conflict_explainer(&self) -> impl Fn(SqlError) -> SqlError + Send + use<> {
+    /// A function that takes the cause of an error, if that is a conflict of the current transaction.
+    pub(super) fn cause_finder(
+        &self,
+    ) -> impl Fn(&SqlError) -> Option<ConflictCause> + Send + use<> {
         let (client, has_locks) = (self.client.clone(), self.resources.protocol.has_leaders());
-        let isolation = self.tablets().node().map(|node| node.concurrency().isolation);
         move |error| {
             let unknown =
                 if has_locks { ConflictCause::LostLocks } else { ConflictCause::ReadValidation };
             if error.message != txn_error(&TxnError::Conflict).message || error.detail.is_some() {
-                return error;
+                return None;
             }
-            match client.as_ref().and_then(|it| it.take_conflict()).unwrap_or(unknown) {
+            Some(client.as_ref().and_then(|it| it.take_conflict()).unwrap_or(unknown))
+        }
+    }
+
+    /// A function that adds the cause to a conflict of the current transaction.
+    pub(crate) fn conflict_explainer(&self) -> impl Fn(SqlError) -> SqlError + Send + use<> {
+        let cause_of = self.cause_finder();
+        let isolation = self.tablets().node().map(|node| node.concurrency().isolation);
+        move |error| {
+            let Some(cause) = cause_of(&error) else { return error };
+            match cause {
                 ConflictCause::Deadlock(cycle) if isolation == Some(Isolation::Postgres) => {
                     SqlError::new(SqlState::DEADLOCK_DETECTED, "deadlock detected").detail(cycle)
                 }

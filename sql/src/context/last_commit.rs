@@ -6,6 +6,8 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{CommitPath, CommitProtocol, CommitReport};
 use serde::{Deserialize, Serialize};
 
+use super::retries::Retries;
+
 /// What is known of a commit.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LastCommit {
@@ -13,7 +15,7 @@ pub(crate) struct LastCommit {
     pub(crate) path: CommitPath,
     pub(crate) report: CommitReport,
     /// How often the server has retried a statement since the commit before.
-    pub(crate) retries: u32,
+    pub(crate) retries: Retries,
 }
 
 impl LastCommit {
@@ -48,8 +50,9 @@ impl LastCommit {
             ("execute_ms", ms(&phases.execute)),
             ("notify_ms", ms(notify)),
             ("path", format!("\"{}\"", self.path.name())),
-            ("retries", self.retries.to_string()),
+            ("retries", self.retries.total().to_string()),
             ("number", number.to_string()),
+            ("retries_by_cause", self.retries.json()),
         ];
         let fields = fields.map(|(name, value)| format!("\"{name}\": {value}"));
         format!("{{{}}}", fields.join(", "))

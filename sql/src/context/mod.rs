@@ -13,6 +13,7 @@ mod isolation;
 mod last_commit;
 mod monitor;
 mod reads;
+mod retries;
 pub(crate) mod settings;
 pub(crate) mod staleness;
 pub(crate) mod transaction;
@@ -46,6 +47,7 @@ use self::catalog::CatalogView;
 use self::monitor::TransactionMonitor;
 use self::settings::Settings;
 use self::transaction::Block;
+use crate::activity::Observer;
 use crate::exec::cursors::Cursors;
 use crate::exec::scan::HighWater;
 use crate::plan::resources::expr_planners;
@@ -58,6 +60,7 @@ use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
 
 pub(crate) use self::last_commit::LastCommit;
+pub use self::retries::RetryCounter;
 
 /// The settings that say what a statement means.
 const PLANNING: [&str; 6] = [
@@ -98,6 +101,7 @@ pub(crate) struct StatementContext {
     backend: Backend,
     /// The session as the deadlock detector knows it.
     client: Option<Arc<ClientSession>>,
+    pub(crate) observer: Arc<Observer>,
     settings: Settings,
     /// Counts changes of the settings.
     epoch: u64,
@@ -123,7 +127,7 @@ pub(crate) struct StatementContext {
     /// How many commits the session has made.
     commits: u64,
     /// How often a statement was retried since the last of them.
-    retried: u32,
+    pub(crate) retried: RetryCounter,
     pub(crate) monitor: TransactionMonitor,
     /// DataFusion's state with this session's functions, for one snapshot and epoch.
     prepared_state: Mutex<Option<PreparedState>>,
@@ -215,6 +219,7 @@ impl StatementContext {
             reserves_tables: false,
             reads_under_locks: false,
             client: resources.tablets.node().map(|node| node.open_session(parameters.backend.pid)),
+            observer: Arc::new(Observer::new(&resources.connections)),
             temporary_schema: None,
             monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
             resources,
@@ -237,7 +242,7 @@ impl StatementContext {
             before: None,
             last_commit: None,
             commits: 0,
-            retried: 0,
+            retried: RetryCounter::default(),
             planning: Arc::default(),
             watch: None,
             cursors: Cursors::default(),
@@ -358,6 +363,7 @@ impl StatementContext {
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
                 .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone())
                 .with_changes(self.catalog_changes())
+                .with_observer(&self.observer)
                 .with_statements(&self.statements, &self.resources.statistics);
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
@@ -447,6 +453,23 @@ impl StatementContext {
         self.client.as_ref()
     }
 
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    pub(crate) fn role_id(&self) -> Option<u64> {
+        self.role_id.get().copied()
+    }
+
+    pub(crate) fn database_name(&self) -> &str {
+        &self.database
+    }
+
+    /// `now()` of the open transaction block.
+    pub(crate) fn block_start(&self) -> Option<Timestamp> {
+        self.block.as_ref().map(|block| block.began)
+    }
+
     pub(crate) fn high_water(&self) -> &HighWater {
         &self.high_water
     }
@@ -488,6 +511,7 @@ impl StatementContext {
     /// Forgets what was measured of the previous statement.
     pub(crate) fn begin_statement(&mut self) {
         self.planning.reset();
+        self.observer.forget();
         self.numbers.forget_taken();
         self.monitor.forget_retry();
         self.watch = None;
@@ -561,16 +585,16 @@ impl StatementContext {
     pub(crate) fn record_commit(&mut self, seen: Timestamp, commit: LastCommit) {
         self.monitor.commit(&commit);
         self.high_water.raise(seen);
-        let retries = commit.retries + std::mem::take(&mut self.retried);
+        let retries = commit.retries.plus(self.retried.take());
         self.last_commit = Some(LastCommit { retries, ..commit });
         self.commits += 1;
         self.reset_catalog();
     }
 
     /// The server is about to retry a statement after a conflict.
-    pub(crate) fn count_retry(&mut self) {
+    pub(crate) fn count_retry(&mut self, error: &SqlError) {
         self.monitor.retry();
-        self.retried = self.retried.saturating_add(1);
+        self.retried.count(self.cause_finder()(error).as_ref());
     }
 
     pub(crate) fn commit_report(&self) -> LastCommit {

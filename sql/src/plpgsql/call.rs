@@ -184,7 +184,7 @@ pub(crate) async fn call(
             return Err(error);
         }
         executor.context().begin_catalog().await?;
-        executor.context_mut().count_retry();
+        executor.context_mut().count_retry(&error);
         executor.context_mut().take_notices();
     }
 }

@@ -79,7 +79,7 @@ async fn in_own_block(
             return Err(error);
         }
         context.begin_catalog().await?;
-        context.count_retry();
+        context.count_retry(&error);
     }
 }
 

@@ -29,7 +29,9 @@ impl Session {
 
     /// What the client is to be told since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        self.context.take_notices()
+        let mut notices = self.context.take_notices();
+        notices.extend(self.context.observer.take_warnings());
+        notices
     }
 
     /// Reported settings that changed since the last call: `ParameterStatus`.
@@ -47,6 +49,12 @@ impl Session {
     #[must_use]
     pub fn last_commit(&self) -> Duration {
         self.context.last_commit()
+    }
+
+    /// The counter of the retries that no commit has reported yet.
+    #[must_use]
+    pub fn retry_counter(&self) -> crate::RetryCounter {
+        self.context.retried.clone()
     }
 
     /// Whether a transaction block is open.

@@ -125,7 +125,7 @@ pub(super) async fn run_alone(
         if !(context.restart(began) && again.pause().await) {
             return Err(error.sql);
         }
-        context.count_retry();
+        context.count_retry(&error.sql);
     }
 }
 

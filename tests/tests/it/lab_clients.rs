@@ -9,7 +9,7 @@ use meridian_tests::support::{Server, run_in};
 use crate::lab_inputs::folder_with;
 
 /// The rows of a CSV file without quoted fields.
-fn rows(file: &Path) -> Vec<BTreeMap<String, String>> {
+pub(crate) fn rows(file: &Path) -> Vec<BTreeMap<String, String>> {
     let text = fs::read_to_string(file).unwrap();
     let mut lines = text.lines().map(|line| line.split(',').map(str::to_owned));
     let header = lines.next().unwrap();

@@ -1,5 +1,6 @@
 //! What crosses crates. One binary, because linking it takes longer than running most of it.
 
+mod activity;
 mod application;
 mod bad_input;
 mod builds;
@@ -19,6 +20,7 @@ mod killed;
 mod lab;
 mod lab_clients;
 mod lab_inputs;
+mod lab_isolation;
 mod lab_measurement;
 mod latency;
 mod layering;

@@ -92,7 +92,8 @@ impl Dimension {
                 "protocol" => protocol_label(cell.protocol()).to_owned(),
                 "topology" => topology_label(value).to_owned(),
                 "name" | "url" => value.to_owned(),
-                "operation" => value.replace('_', " "),
+                "lock-policy" | "lock_policy" => value.replace('_', "-"),
+                "operation" | "isolation-level" | "isolation_level" => value.replace('_', " "),
                 key => format!("{} = {value}", key_label(key)),
             },
         }

@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `text`, `scale`, `figure`, `draw` | figures as small multiples, and how they are drawn |
 //! | `facets` | which results share a panel or a series |
-//! | `sweep`, `epsilon`, `latency`, `faults` | the kinds of plots |
+//! | `sweep`, `epsilon`, `latency`, `faults`, `conflicts` | the kinds of plots |
 
+mod conflicts;
 mod draw;
 mod epsilon;
 mod facets;
@@ -23,9 +24,9 @@ pub(super) use epsilon::findings;
 use self::epsilon::Comparison;
 use self::figure::Figure;
 use self::sweep::{Axis, MEDIAN, REVERSED, TAIL, THROUGHPUT};
-use super::summary::{Cell, cells, keys};
+use super::summary::{Cell, cells_with_details, keys};
 use super::{distinct, is_pairs};
-use crate::experiments::outcome::Results;
+use crate::experiments::outcome::{Results, RunDetails};
 
 /// A picture.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,10 +49,21 @@ const MAX_TOPOLOGIES: usize = 8;
 /// # Errors
 /// If drawing fails.
 pub fn plots(results: &Results) -> Result<Vec<Plot>, Box<dyn Error + Send + Sync>> {
+    plots_with_details(results, &[])
+}
+
+/// The same, with the plots of anomalies and retries that come from the details of each run.
+///
+/// # Errors
+/// If drawing fails.
+pub fn plots_with_details(
+    results: &Results,
+    details: &[RunDetails],
+) -> Result<Vec<Plot>, Box<dyn Error + Send + Sync>> {
     let plot = |figure: Figure| {
         Ok(Plot { svg: draw::svg(&figure)?, name: figure.name, title: figure.title })
     };
-    figures(results).into_iter().map(plot).collect()
+    figures(results, details).into_iter().map(plot).collect()
 }
 
 /// How many of the first plots answer the experiment's question, and so precede its summary.
@@ -67,8 +79,8 @@ pub(super) fn headline_count(plots: &[Plot]) -> usize {
     }
 }
 
-fn figures(results: &Results) -> Vec<Figure> {
-    let (keys, cells) = (keys(results), cells(results));
+fn figures(results: &Results, details: &[RunDetails]) -> Vec<Figure> {
+    let (keys, cells) = (keys(results), cells_with_details(results, details));
     let all: Vec<&Cell<'_>> = cells.iter().collect();
     let mut figures: Vec<Figure> =
         Comparison::of(keys, &cells).iter().map(Comparison::figure).collect();
@@ -109,6 +121,7 @@ fn of_sweep<'a>(keys: &[String], cells: &[&'a Cell<'a>]) -> Vec<Figure> {
     let mut figures = Vec::new();
     let axis = Axis::choose(keys, &cells);
     if let Some(axis) = &axis {
+        figures.extend(conflicts::anomalies(keys, &cells, axis));
         if axis.key == "rate" {
             figures.extend(
                 [MEDIAN, TAIL]
@@ -118,6 +131,7 @@ fn of_sweep<'a>(keys: &[String], cells: &[&'a Cell<'a>]) -> Vec<Figure> {
         figures.extend(
             [MEDIAN, TAIL, THROUGHPUT].map(|measure| sweep::along(keys, &cells, axis, measure)),
         );
+        figures.extend(conflicts::retries(keys, &cells, axis));
     }
     if cells.iter().any(|cell| cell.number(MEDIAN.column).is_some()) {
         let selection = latency::selection(keys, &cells, axis.as_ref());
@@ -184,7 +198,7 @@ mod tests {
     fn a_huge_sweep_is_bounded_and_says_so() {
         let text = "protocol = ['calvin', 'two_phase']\nnodes = [1, 2, 3, 4, 5, 6, 7, 8]\n\
                     seed = [1, 2, 3, 4, 5, 6, 7]\nreplicas = [1, 3]";
-        for figure in figures(&results(text, two_types_in_three_regions)) {
+        for figure in figures(&results(text, two_types_in_three_regions), &[]) {
             let panels = &figure.grids[0].panels;
             assert_eq!(panels.len(), facets::MAX_PANELS);
             // Throughput is pooled over the regions. Latency is shown for two of them.
@@ -213,7 +227,7 @@ mod tests {
         for run in &mut results.runs {
             run.outcome.measured.offered = run.settings.workload.rate;
         }
-        let figure = figures(&results).swap_remove(0);
+        let figure = figures(&results, &[]).swap_remove(0);
         let marks: Vec<_> =
             points(&figure.grids[0].panels).map(|point| (point.x, point.is_saturated)).collect();
         assert_eq!(marks, [(20.0, false), (20.0, true)]);

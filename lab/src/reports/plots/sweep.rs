@@ -52,7 +52,7 @@ pub(super) struct Axis {
     pub key: String,
     /// In the order of the experiment file.
     pub values: Vec<String>,
-    is_numeric: bool,
+    pub is_numeric: bool,
 }
 
 impl Axis {
@@ -102,6 +102,9 @@ impl Axis {
         let label = match key {
             "ε" => "clock uncertainty ε (ms)".to_owned(),
             "rate" => "offered load (transactions per second)".to_owned(),
+            "hot" if cells.iter().all(|it| it.runs[0].settings.workload.name == "anomalies") => {
+                "hot (number of contended pairs of rows)".to_owned()
+            }
             "hot" => "hot (number of contended rows)".to_owned(),
             "remote" => "remote (share of items from another warehouse)".to_owned(),
             "distributed" => "distributed (share of transactions in two partitions)".to_owned(),
@@ -114,7 +117,7 @@ impl Axis {
     }
 
     /// The rows in the order of the axis.
-    fn sorted<'a>(&self, cells: &[&'a Cell<'a>]) -> Vec<&'a Cell<'a>> {
+    pub fn sorted<'a>(&self, cells: &[&'a Cell<'a>]) -> Vec<&'a Cell<'a>> {
         let mut cells = cells.to_vec();
         cells.sort_by(|one, other| self.position(one).total_cmp(&self.position(other)));
         cells

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use meridian_lab::benchmarks::{Terminal, Terminals, Waits};
+use meridian_lab::benchmarks::{Retries, RetryCause, Terminal, Terminals, Waits};
 use meridian_lab::{Client, ClientError, Reply, commit};
 use meridian_truetime::{Env, EnvironmentExt, Moment};
 use meridian_truetime_macros::async_impl;
@@ -183,6 +183,14 @@ impl Terminal for Routed {
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
         let route = &self.routes[self.at];
         route.unless_down(route.exchange(self.session.copy(sql, rows))).await
+    }
+
+    fn last_cause(&self) -> Option<RetryCause> {
+        self.session.last_cause()
+    }
+
+    fn unreported_retries(&self) -> Retries {
+        self.session.unreported_retries()
     }
 
     fn last_waits(&self) -> Option<Waits> {

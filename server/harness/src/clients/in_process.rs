@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use meridian_lab::benchmarks::{Terminal, Terminals, Waits};
+use meridian_lab::benchmarks::{Retries, RetryCause, Terminal, Terminals, Waits};
 use meridian_lab::{Client, ClientError, Database, Reply, commit};
 use meridian_server_node::cluster::Cluster;
-use meridian_sql::SessionParameters;
+use meridian_sql::{RetryCounter, SessionParameters};
 use meridian_truetime::env::Work;
 use meridian_truetime::{Env, EnvironmentExt};
 use meridian_truetime_macros::async_impl;
@@ -23,7 +23,7 @@ enum Ask {
     Copy(String, String),
 }
 
-type Answer = oneshot::Sender<(Result<Reply, ClientError>, Option<Waits>)>;
+type Answer = oneshot::Sender<(Result<Reply, ClientError>, Option<Waits>, Option<RetryCause>)>;
 
 /// A client's end of a session. It holds nothing of the node's.
 #[derive(Debug)]
@@ -34,6 +34,8 @@ pub struct InProcessSession {
     /// None after the session has ended.
     asks: Option<mpsc::UnboundedSender<(Ask, Answer)>>,
     waits: Option<Waits>,
+    last_cause: Option<RetryCause>,
+    retries: RetryCounter,
 }
 
 impl InProcessSession {
@@ -53,9 +55,10 @@ impl InProcessSession {
         let session = engine.session(SessionParameters::default());
         let session =
             session.map_err(|error| ClientError::new(error.sqlstate.code(), &error.message))?;
+        let retries = session.retry_counter();
         let (asks, next) = mpsc::unbounded_channel();
         home.spawn(serve(Arc::clone(&home), SessionClient::new(session), next));
-        Ok(Self { env, patience, asks: Some(asks), waits: None })
+        Ok(Self { env, patience, asks: Some(asks), waits: None, last_cause: None, retries })
     }
 
     async fn ask(&mut self, ask: Ask) -> Result<Reply, ClientError> {
@@ -65,8 +68,8 @@ impl InProcessSession {
         let sent = self.asks.as_ref().map(|open| open.send((ask, answer)));
         let result = match sent {
             Some(Ok(())) => match self.env.timeout(self.patience, hear).await {
-                Ok(Ok((result, waits))) => {
-                    self.waits = waits;
+                Ok(Ok((result, waits, cause))) => {
+                    (self.waits, self.last_cause) = (waits, cause);
                     result
                 }
                 Ok(Err(_)) => Err(gone("the node is gone")),
@@ -96,6 +99,17 @@ impl Terminal for InProcessSession {
 
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
         self.ask(Ask::Copy(sql.to_owned(), rows)).await.map(|reply| copied(&reply.tag))
+    }
+
+    fn last_cause(&self) -> Option<RetryCause> {
+        self.last_cause
+    }
+
+    fn unreported_retries(&self) -> Retries {
+        self.retries
+            .by_cause()
+            .map(|(name, count)| (RetryCause::named(name), count.into()))
+            .collect()
     }
 
     fn last_waits(&self) -> Option<Waits> {
@@ -132,7 +146,7 @@ async fn serve(
                 Either::Right((result, _)) => result,
             }
         };
-        let _ = answer.send((result, client.last_waits()));
+        let _ = answer.send((result, client.last_waits(), client.last_cause()));
     }
 }
 

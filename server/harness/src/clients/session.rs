@@ -5,7 +5,7 @@ use std::fmt;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use meridian_lab::benchmarks::{Terminal, Waits};
+use meridian_lab::benchmarks::{RetryCause, Terminal, Waits};
 use meridian_lab::{Client, ClientError, Reply};
 use meridian_sql::arrow::array::{Array, RecordBatch};
 use meridian_sql::types::{SessionFormat, text};
@@ -19,13 +19,14 @@ pub struct SessionClient {
     session: Session,
     /// Statements that have come before, by their texts.
     prepared: BTreeMap<String, Prepared>,
+    last_cause: Option<RetryCause>,
 }
 
 impl SessionClient {
     /// Runs statements in `session`.
     #[must_use]
     pub fn new(session: Session) -> Self {
-        Self { session, prepared: BTreeMap::new() }
+        Self { session, prepared: BTreeMap::new(), last_cause: None }
     }
 
     /// See [`Session::exclude_from_statistics`].
@@ -42,6 +43,11 @@ impl SessionClient {
     fn told(&mut self, reply: Result<Reply, SqlError>) -> Result<Reply, ClientError> {
         reply.map_err(|error| {
             self.session.fail(&error);
+            self.last_cause = Some(RetryCause::of_error(
+                error.sqlstate.code(),
+                &error.message,
+                error.detail.as_deref(),
+            ));
             ClientError::new(error.sqlstate.code(), &error.message)
         })
     }
@@ -195,6 +201,10 @@ impl Terminal for SessionClient {
         rows: String,
     ) -> BoxFuture<'f, Result<u64, ClientError>> {
         self.rows(sql, rows)
+    }
+
+    fn last_cause(&self) -> Option<RetryCause> {
+        self.last_cause
     }
 
     fn last_waits(&self) -> Option<Waits> {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
-use meridian_lab::benchmarks::{Terminal, Terminals, Waits};
+use meridian_lab::benchmarks::{RetryCause, Terminal, Terminals, Waits};
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_sql::PgType;
 use meridian_sql::types::{SessionFormat, binary, text};
@@ -49,6 +49,7 @@ struct WireClient {
     prepared: BTreeMap<String, Statement>,
     /// The last notice of `meridian.report_waits`.
     waits: watch::Sender<Option<Waits>>,
+    last_cause: Option<RetryCause>,
 }
 
 /// A parameter as text, of whatever type the server takes it for.
@@ -92,11 +93,16 @@ fn cells(row: &Row) -> Result<Vec<Option<String>>, tokio_postgres::Error> {
     (0..row.len()).map(cell).collect()
 }
 
-fn client_error(error: &tokio_postgres::Error) -> ClientError {
-    match error.as_db_error() {
-        Some(error) => ClientError::new(error.code().code(), error.message()),
-        // The connection has broken.
-        None => ClientError::new("08006", &error.to_string()),
+impl WireClient {
+    fn failed(&mut self, error: &tokio_postgres::Error) -> ClientError {
+        self.last_cause = error
+            .as_db_error()
+            .map(|it| RetryCause::of_error(it.code().code(), it.message(), it.detail()));
+        match error.as_db_error() {
+            Some(error) => ClientError::new(error.code().code(), error.message()),
+            // The connection has broken.
+            None => ClientError::new("08006", &error.to_string()),
+        }
     }
 }
 
@@ -115,7 +121,7 @@ impl WireDatabase {
         let client = client.map_err(|error| {
             ClientError::new(error.code().map_or("08006", |code| code.code()), &reason(&error))
         })?;
-        Ok(WireClient { connection: client, prepared: BTreeMap::new(), waits })
+        Ok(WireClient { connection: client, prepared: BTreeMap::new(), waits, last_cause: None })
     }
 }
 
@@ -157,7 +163,7 @@ impl Terminal for WireClient {
             reply.tag = tag(sql, rows.rows_affected().unwrap_or_default());
             Ok(reply)
         };
-        run.await.map_err(|error| client_error(&error))
+        run.await.map_err(|error| self.failed(&error))
     }
 
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
@@ -168,7 +174,11 @@ impl Terminal for WireClient {
             to.send(Bytes::from(rows)).await?;
             to.finish().await
         };
-        copy.await.map_err(|error| client_error(&error))
+        copy.await.map_err(|error| self.failed(&error))
+    }
+
+    fn last_cause(&self) -> Option<RetryCause> {
+        self.last_cause
     }
 
     fn last_waits(&self) -> Option<Waits> {
@@ -181,7 +191,7 @@ impl Client for WireClient {
     async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
         self.waits.send_replace(None);
         let messages =
-            self.connection.simple_query(sql).await.map_err(|error| client_error(&error))?;
+            self.connection.simple_query(sql).await.map_err(|error| self.failed(&error))?;
         let mut reply = Reply::default();
         for message in messages {
             match message {

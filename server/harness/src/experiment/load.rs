@@ -9,8 +9,8 @@ use meridian_lab::Environment;
 use meridian_lab::benchmarks::{
     Arrivals, Benchmark, Tally, Terminals, Window, drive, drive_at_rate, tpcc,
 };
-use meridian_lab::experiments::Settings;
 use meridian_lab::experiments::outcome::{Outcome, RunDetails};
+use meridian_lab::experiments::{IsolationLevel, Settings};
 use meridian_truetime::World;
 
 use super::setup::node_factor;
@@ -80,17 +80,33 @@ impl<'a> Load<'a> {
         join_all((0..).zip(benchmark.seats()).map(client)).await;
     }
 
-    /// What the clients have measured.
-    pub fn results(&self, regions: &[String]) -> (Outcome, RunDetails) {
+    /// What the clients have measured. An anomaly that their `level` forbids is a violation.
+    pub fn results(
+        &self,
+        regions: &[String],
+        level: Option<IsolationLevel>,
+    ) -> (Outcome, RunDetails) {
         let (measured, workload) = (self.tally.measured(), &self.settings.workload);
         let notes = match workload.name.as_str() {
             "tpcc" => tpcc::findings(&measured, workload.has_waits()),
             _ => self.benchmark.notes(),
         };
         let kinds = self.benchmark.kinds().iter().map(ToString::to_string).collect();
+        let (mut details, anomalies) =
+            (RunDetails::of(&self.tally), self.benchmark.anomalies(self.window));
+        (details.concurrency.level, details.concurrency.anomalies) = (level, anomalies);
+        let violations =
+            anomalies.zip(level).map(|(found, level)| found.violations(level.promise()));
         (
-            Outcome { regions: regions.to_vec(), kinds, measured, notes, ..Outcome::default() },
-            RunDetails::of(&self.tally),
+            Outcome {
+                regions: regions.to_vec(),
+                kinds,
+                measured,
+                violations,
+                notes,
+                ..Outcome::default()
+            },
+            details,
         )
     }
 }

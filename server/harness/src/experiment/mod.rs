@@ -2,6 +2,7 @@
 
 pub mod cluster_copy;
 mod cluster_state;
+mod concurrency;
 mod faults;
 pub mod inputs;
 mod load;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use meridian_lab::benchmarks::anomalies::Anomalies;
 use meridian_lab::benchmarks::micro::Micro;
 use meridian_lab::benchmarks::rows::Rows;
 use meridian_lab::benchmarks::smallbank::SmallBank;
@@ -85,6 +86,7 @@ pub(super) fn built_in_for(
     let load = &settings.workload;
     let partitions = load.partitions.unwrap_or(1);
     match load.name.as_str() {
+        "anomalies" => Arc::new(Anomalies::new(load.hot.unwrap_or(1), crowd)),
         "pairs" => Arc::new(pairs::tables()),
         "tpcc" => Arc::new(Tpcc {
             warehouses: load.warehouses.unwrap_or(1).saturating_mul(node_factor(settings)),

@@ -14,6 +14,7 @@ use std::{fs, io};
 use futures::future::{BoxFuture, FutureExt, join_all};
 use meridian_lab::benchmarks::script::ScriptError;
 use meridian_lab::benchmarks::{Benchmark, Terminals};
+use meridian_lab::checkers::{Isolation, Promise};
 use meridian_lab::experiments::FaultKind;
 use meridian_lab::experiments::outcome::{Outcome, RunDetails};
 use meridian_lab::experiments::{ClientSettings, Protocol, Service, Settings};
@@ -21,12 +22,13 @@ use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::Trial;
 use meridian_lab::{ClientError, workloads};
 use meridian_replication::net::{Topology, TopologyError};
-use meridian_server_node::cluster::{Cluster, ClusterError};
+use meridian_server_node::cluster::{Cluster, ClusterError, NodeSettings};
 use meridian_server_node::options::DataPlace;
 use meridian_storage::{FolderDisk, NodeId, Storage};
 use meridian_truetime::{ClockError, CostModel, Env, EnvironmentExt, Moment, Timestamp, World};
 use meridian_txn::{PlacementChange, TabletDescriptor, TabletStatus, convergence};
 
+use super::concurrency::{self, AtLevel};
 use super::load::Load;
 use super::lower_bounds::{Map, Replicas};
 use super::pairs;
@@ -155,7 +157,9 @@ pub fn measure(
         }
     };
     let (mut outcome, details) =
-        on_loaded_tables(settings, folder, costs, async |testbed| testbed.perform(clients).await)?;
+        on_loaded_tables(settings, clients, folder, costs, async |testbed| {
+            testbed.perform(clients).await
+        })?;
     outcome.notes.extend(fs::read_to_string(folder.join(WARNING)).ok());
     Ok((outcome, details))
 }
@@ -166,13 +170,18 @@ pub fn measure(
 /// # Errors
 /// The first mistake, with its file and line.
 pub fn try_scripts(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
-    on_loaded_tables(settings, folder, CostModel::default(), async |testbed| {
-        testbed.try_scripts().await
-    })
+    on_loaded_tables(
+        settings,
+        &ClientSettings::default(),
+        folder,
+        CostModel::default(),
+        async |testbed| testbed.try_scripts().await,
+    )
 }
 
 fn on_loaded_tables<T>(
     settings: &Settings,
+    clients: &ClientSettings,
     folder: &Path,
     costs: CostModel,
     work: impl AsyncFnOnce(&Testbed<'_>) -> Result<T, TestbedError>,
@@ -181,7 +190,7 @@ fn on_loaded_tables<T>(
     let loaded = Timestamp::from_nanos(loaded.trim().parse().map_err(io::Error::other)?);
     let place = DataPlace::Over(folder.to_owned());
     World::run_virtual_from(loaded.plus(LATER), settings.seed, costs, |world| async move {
-        let testbed = Testbed::build(world, settings, place).await?;
+        let testbed = Testbed::build_for(world, settings, clients, place).await?;
         testbed.converge().await?;
         let outcome = work(&testbed).await;
         testbed.cluster.shutdown().await;
@@ -207,7 +216,8 @@ pub async fn measure_real(
     folder: &Path,
 ) -> Result<(Outcome, RunDetails), TestbedError> {
     let world = World::real(settings.seed);
-    let testbed = Testbed::build(world, settings, DataPlace::Folder(folder.to_owned())).await?;
+    let testbed =
+        Testbed::build_for(world, settings, clients, DataPlace::Folder(folder.to_owned())).await?;
     testbed.load().await?;
     testbed.converge().await?;
     let outcome = testbed.perform(clients).await;
@@ -239,6 +249,15 @@ impl<'a> Testbed<'a> {
         settings: &'a Settings,
         data: DataPlace,
     ) -> Result<Self, TestbedError> {
+        Self::build_for(world, settings, &ClientSettings::default(), data).await
+    }
+
+    async fn build_for(
+        world: World,
+        settings: &'a Settings,
+        clients: &ClientSettings,
+        data: DataPlace,
+    ) -> Result<Self, TestbedError> {
         let topology = topology(settings)?;
         let benchmark = match settings.workload.name.as_str() {
             "script" => {
@@ -246,9 +265,10 @@ impl<'a> Testbed<'a> {
             }
             _ => built_in(settings, &topology)?,
         };
-        let policy = meridian_txn::Policy { balance: settings.balance, replace_after: None };
+        let mut nodes = NodeSettings::from(concurrency::options(clients));
+        nodes.policy = meridian_txn::Policy { balance: settings.balance, replace_after: None };
         let options = options(settings, &topology, data)?;
-        let cluster = Cluster::start_with_policy(world.clone(), options, policy).await?;
+        let cluster = Cluster::start_with(world.clone(), options, nodes).await?;
         let env = client_env(&world, 0);
         Ok(Self { settings, topology, cluster, world, env, benchmark })
     }
@@ -365,18 +385,26 @@ impl<'a> Testbed<'a> {
         Ok(Some(trial))
     }
 
-    /// The violations in the checker's histories and in the benchmark's tables.
-    async fn violations(&self, trial: &dyn Trial) -> Result<Vec<String>, TestbedError> {
+    /// The violations in the checker's histories and in the benchmark's tables, and the number of
+    /// anomalies that the level permits.
+    async fn violations(
+        &self,
+        trial: &dyn Trial,
+        level: Isolation,
+    ) -> Result<(Vec<String>, u64), TestbedError> {
         self.converge().await?;
         let terminals = self.terminals();
         let time = NodeTime(Arc::clone(&self.env));
         trial.finish(&terminals, &time).await.map_err(failed("a last look"))?;
-        let level = promised_level(commit_protocol(self.settings.protocol));
-        let mut violations = trial.verdict(level).violations;
+        let promise = Promise::from(promised_level(commit_protocol(self.settings.protocol)));
+        let (verdict, permitted) = trial.check(promise.at(level));
         let mut last = terminals.open(0).await.map_err(failed("no session"))?;
-        let found = self.benchmark.violations(&mut *last).await;
-        violations.extend(found.map_err(failed("a last look"))?);
-        Ok(violations)
+        let found = self.benchmark.violations(&mut *last).await.map_err(failed("a last look"))?;
+        Ok(if level < self.benchmark.needs() {
+            (verdict.violations, permitted.total() + found.len() as u64)
+        } else {
+            ([verdict.violations, found].concat(), permitted.total())
+        })
     }
 
     /// Waits until all replicas are in place, and each tablet is led from its preferred region.
@@ -435,6 +463,8 @@ impl<'a> Testbed<'a> {
             _ => self.run_benchmark(clients).await?,
         };
         details.cluster = state;
+        details.concurrency.level = Some(clients.level_in_force(self.settings));
+        details.concurrency.policy = clients.policy_in_force(self.settings);
         Ok((outcome, details))
     }
 
@@ -448,7 +478,9 @@ impl<'a> Testbed<'a> {
         self.env.sleep(IDLE).await;
         let idle = (before, Traffic::of(&self.cluster));
         let load = Load::new(self.settings, &*self.benchmark, &self.world);
-        let (regions, terminals, window) = (self.topology.regions(), self.terminals(), load.window);
+        let (regions, window) = (self.topology.regions(), load.window);
+        let terminals = AtLevel { terminals: self.terminals(), level: clients.isolation_level };
+        let level = clients.level_in_force(self.settings);
         let clients =
             load.run(&terminals, clients.failover.then_some(|region| self.routes(region)));
         let faults = self.settings.faults.iter().map(|fault| self.inject(fault).boxed());
@@ -467,14 +499,15 @@ impl<'a> Testbed<'a> {
             (before, Traffic::of(&self.cluster))
         };
         let ((), _, busy) = futures::future::join3(clients, join_all(all), counted).await;
-        let violations = match &trial {
-            Some(trial) => Some(self.violations(&**trial).await?),
-            None => None,
-        };
-        let (outcome, details) = load.results(regions);
+        let (mut outcome, mut details) = load.results(regions, Some(level));
+        if let Some(trial) = &trial {
+            let (violations, permitted) = self.violations(&**trial, level.promise()).await?;
+            outcome.violations.get_or_insert_default().extend(violations);
+            details.concurrency.permitted = Some(permitted);
+        }
         let costs =
             costs(busy, idle, self.settings.duration.0, outcome.measured.completed(None, None));
-        Ok((Outcome { floors, costs, violations, digest: self.digest(), ..outcome }, details))
+        Ok((Outcome { floors, costs, digest: self.digest(), ..outcome }, details))
     }
 
     fn lower_bounds(&self) -> Result<BTreeMap<usize, Duration>, TestbedError> {

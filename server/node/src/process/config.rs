@@ -693,6 +693,18 @@ address = "127.0.0.1:7003"
     }
 
     #[test]
+    fn isolation_and_lock_policy_are_read() {
+        let read = |keys: &str| {
+            StartConfig::parse_with_options("x", Path::new(""), &format!("{keys}\n{THREE}"))
+        };
+        let found =
+            read("isolation = 'postgres'\nlock_policy = 'wound_wait'").unwrap().1.concurrency;
+        assert_eq!((found.isolation.name(), found.lock_policy.name()), ("postgres", "wound_wait"));
+        let error = read("lock_policy = 'die'").unwrap_err();
+        assert_eq!(error.to_string(), "x, line 1: expected wait or wound_wait");
+    }
+
+    #[test]
     fn a_list_of_nodes_is_enough() {
         let config = parse(THREE).expect("valid");
         assert_eq!((config.cluster.as_str(), config.id), ("x", NodeId::new(2)));

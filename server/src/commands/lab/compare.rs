@@ -40,7 +40,7 @@ pub struct CompareArgs {
     /// Region of the leaders
     #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
     pub leader: Vec<String>,
-    /// Workload: `rows`, `tpcc`, `tpcb`, `ycsb`, `smallbank` or `micro` [default: `rows` beside a test
+    /// Workload: `rows`, `tpcc`, `tpcb`, `ycsb`, `smallbank`, `micro` or `anomalies` [default: `rows` beside a test
     /// of causal order; `micro` with one of its options]
     #[arg(long, value_name = "NAME")]
     pub workload: Option<String>,
@@ -110,7 +110,7 @@ pub struct CompareArgs {
 }
 
 /// A line for what is given; a list if there are several.
-fn line<T>(text: &mut String, key: &str, values: &[T], written: impl Fn(&T) -> String) {
+pub(super) fn line<T>(text: &mut String, key: &str, values: &[T], written: impl Fn(&T) -> String) {
     match values {
         [] => {}
         [only] => *text += &format!("{key} = {}\n", written(only)),
@@ -296,7 +296,12 @@ pub async fn run(args: CompareArgs) -> Result<(), SweepError> {
 ///
 /// # Errors
 /// [`SweepError`].
-pub async fn run_with(args: CompareArgs, clients: ClientArgs) -> Result<(), SweepError> {
+pub async fn run_with(mut args: CompareArgs, clients: ClientArgs) -> Result<(), SweepError> {
+    if args.workload.is_none() && !clients.isolation_level.is_empty() {
+        // The default comparison has no conflicts, so all levels would look alike.
+        args.choose_workload();
+        args.workload.get_or_insert_with(|| "anomalies".to_owned());
+    }
     let args = if clients.url.is_empty() {
         args.completed()
     } else {

@@ -25,6 +25,7 @@ const SHIPPED: &[(&str, &str)] = &embed![
     "epsilon",
     "failover",
     "hundred-nodes",
+    "isolation",
     "leader-crash",
     "leaders",
     "participants",

@@ -8,7 +8,7 @@ use futures::future::{Either, select};
 use meridian_lab::ClientError;
 use meridian_lab::benchmarks::{Benchmark, Crowd, Terminal};
 use meridian_lab::experiments::outcome::{ClusterState, Outcome, RunDetails};
-use meridian_lab::experiments::{ClientSettings, Settings};
+use meridian_lab::experiments::{ClientSettings, IsolationLevel, Settings};
 use meridian_truetime::{EnvironmentExt, World};
 
 use super::sessions::Sessions;
@@ -55,7 +55,7 @@ impl Server {
     ) -> Result<Measurement, String> {
         let crowd = self.crowd(settings)?;
         let run = async |temporary| {
-            let sessions = Sessions::new(self, temporary);
+            let sessions = Sessions::new(self, temporary, clients.isolation_level);
             let run = Box::pin(self.run(&sessions, (settings, clients), crowd, has_tables));
             let measured =
                 self.unless(run, || is_stopped().then(|| "it was stopped".to_owned())).await?;
@@ -181,6 +181,8 @@ impl Server {
         });
         drop(first);
         let cluster = self.state(&mut *sessions.at_node(0).await?).await;
+        let level = value(&mut *sessions.at_node(0).await?, "SHOW transaction_isolation").await;
+        let level = level.ok().as_deref().and_then(IsolationLevel::from_sql);
         let world = World::real(settings.seed);
         let load = Load::new(settings, &*benchmark, &world);
         let fatal = || {
@@ -194,7 +196,12 @@ impl Server {
             fatal,
         )
         .await?;
-        let (mut outcome, mut details) = load.results(&names);
+        let (mut outcome, mut details) = load.results(&names, level);
+        if clients.isolation_level.is_some() && clients.isolation_level != level {
+            outcome
+                .notes
+                .push("isolation-level has no effect: the server reports another level".to_owned());
+        }
         outcome.notes.extend(leftovers);
         if sessions.has_skipped_placement() || !(placement.is_empty() || self.is_meridian) {
             outcome.notes.push(

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use meridian_lab::benchmarks::script::{changes_other_databases, places_tablets};
-use meridian_lab::benchmarks::{Terminal, Terminals, Waits};
+use meridian_lab::benchmarks::{RetryCause, Terminal, Terminals, Waits};
+use meridian_lab::experiments::IsolationLevel;
 use meridian_lab::{Client, ClientError, Reply};
 use meridian_truetime_macros::async_impl;
 
@@ -14,6 +15,8 @@ use crate::clients::wire::WireDatabase;
 pub(super) struct Sessions<'a> {
     server: &'a Server,
     database: WireDatabase,
+    /// Without one, sessions are serializable unless the URL's options choose a level.
+    level: Option<IsolationLevel>,
     /// The object id of the temporary database, if the run has one.
     temporary: Option<String>,
     /// How many sessions each region has opened.
@@ -24,11 +27,22 @@ pub(super) struct Sessions<'a> {
 
 impl<'a> Sessions<'a> {
     /// `temporary` is the name and the object id of a database.
-    pub fn new(server: &'a Server, temporary: Option<(&str, String)>) -> Self {
+    pub fn new(
+        server: &'a Server,
+        temporary: Option<(&str, String)>,
+        level: Option<IsolationLevel>,
+    ) -> Self {
         let (name, temporary) = temporary.unzip();
         let opened = server.regions.iter().map(|_| AtomicUsize::default()).collect();
         let skipped_placement = (!server.is_meridian).then(Arc::default);
-        Self { server, database: server.database(name), temporary, opened, skipped_placement }
+        Self {
+            server,
+            database: server.database(name),
+            level,
+            temporary,
+            opened,
+            skipped_placement,
+        }
     }
 
     pub fn has_skipped_placement(&self) -> bool {
@@ -39,11 +53,12 @@ impl<'a> Sessions<'a> {
         let mut session = self.server.connect(&self.database, node).await?;
         if self.server.is_meridian {
             session.execute("SET meridian.report_waits = on").await?;
-        } else if !self.server.nodes[node]
-            .get_options()
-            .is_some_and(|it| it.contains("transaction_isolation"))
-        {
-            session.execute("SET default_transaction_isolation = 'serializable'").await?;
+        }
+        let options = self.server.nodes[node].get_options().unwrap_or_default();
+        if self.level.is_some() || !options.contains("transaction_isolation") {
+            session
+                .execute(&self.level.unwrap_or(IsolationLevel::Serializable).statement())
+                .await?;
         }
         // Connection poolers and Meridian take the name of an unknown database for another one.
         if let Some(oid) = &self.temporary
@@ -108,6 +123,10 @@ impl Terminal for Confined {
 
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
         self.session.copy(sql, rows).await
+    }
+
+    fn last_cause(&self) -> Option<RetryCause> {
+        self.session.last_cause()
     }
 
     fn last_waits(&self) -> Option<Waits> {

@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 
 use meridian_lab::experiments::outcome::{Results, Run, RunDetails};
 use meridian_lab::experiments::{ClientSettings, Experiment};
-use meridian_lab::reports::{csv, downtime, page_with_details, plots, statements, summary_csv};
+use meridian_lab::reports::{
+    csv_with_details, downtime, page_with_details, plots_with_details, statements,
+    summary_csv_with_details,
+};
 use meridian_server_harness::experiment::inputs;
 use meridian_server_node::options::fresh_seed;
 use meridian_truetime::World;
@@ -69,8 +72,8 @@ pub(super) fn write_results(
         let path = folder.join(name);
         at(&path, fs::write(&path, text))
     };
-    file("results.csv", &csv(results))?;
-    file("summary.csv", &summary_csv(results))?;
+    file("results.csv", &csv_with_details(results, details))?;
+    file("summary.csv", &summary_csv_with_details(results, details))?;
     for (name, sheet) in [
         ("statements.csv", statements(results, details)),
         ("downtime.csv", downtime(results, details)),
@@ -88,7 +91,8 @@ pub(super) fn write_results(
         "name": results.name, "version": results.version, "swept": results.swept, "runs": runs,
     });
     file("results.json", &json.to_string())?;
-    let plots = plots(results).map_err(|error| SweepError::Plot(error.to_string()))?;
+    let plots = plots_with_details(results, details)
+        .map_err(|error| SweepError::Plot(error.to_string()))?;
     for plot in &plots {
         file(&format!("{}.svg", plot.name), &plot.svg)?;
     }
@@ -103,5 +107,6 @@ fn run_json(run: &Run, clients: &ClientSettings, details: &RunDetails) -> serde_
     serde_json::json!({
         "values": run.values, "settings": settings, "clients": clients, "outcome": run.outcome,
         "cluster": details.cluster, "statements": details.statements, "downtime": details.downtime,
+        "concurrency": details.concurrency,
     })
 }

@@ -129,7 +129,7 @@ pub(super) async fn perform(
     let (results, details): (_, Vec<_>) =
         (results(&experiment, outcomes, &folder), details.into_iter().flatten().collect());
     folder::write_results(&results, &clients, &details, &folder)?;
-    say(&(summary::text(&results) + &summary::details(&results, &details)))?;
+    say(&(summary::text(&results, &details) + &summary::details(&results, &details)))?;
     let unmet = summary::unmet_expectation(&results).map(str::to_owned);
     for warning in reports::warnings(&results).into_iter().chain(unmet) {
         eprintln!("warning: {warning}");

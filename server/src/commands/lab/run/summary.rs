@@ -1,9 +1,8 @@
 //! The summary of an experiment for the terminal.
 
-use meridian_lab::experiments::Protocol;
 use meridian_lab::experiments::outcome::{Results, Run, RunDetails};
 use meridian_lab::reports::{
-    COLUMNS, Sheet, SummaryRow, downtime, findings, statements, summary_rows,
+    COLUMNS, Sheet, SummaryRow, conflicts, downtime, findings, guarantees, statements, summary_rows,
 };
 
 use crate::table::{right_align, table};
@@ -35,19 +34,15 @@ const LONGEST_TEXT: usize = 40;
 const MOST_VIOLATIONS: usize = 5;
 
 /// The table, the guarantee of each protocol, the findings and the violations.
-pub(super) fn text(results: &Results) -> String {
+pub(super) fn text(results: &Results, details: &[RunDetails]) -> String {
     let mut lines = vec![numbers(results)];
     if results.runs.iter().any(|run| run.settings.repetitions > 1) {
         lines.push("± is the 95% confidence interval over the repetitions.".to_owned());
     }
-    for protocol in Protocol::ALL {
-        if results
-            .runs
-            .iter()
-            .any(|run| run.settings.protocol == protocol && !run.settings.is_on_server())
-        {
-            lines.push(format!("{}: {}", protocol.name(), protocol.guarantee()));
-        }
+    for (protocol, [guarantee, level, policy]) in guarantees(results, details) {
+        let policy =
+            if policy.is_empty() { String::new() } else { format!(", lock policy {policy}") };
+        lines.push(format!("{}: {guarantee} (level {level}{policy})", protocol.name()));
     }
     lines.extend(findings(results));
     for (number, run) in (1..).zip(&results.runs) {
@@ -60,9 +55,10 @@ pub(super) fn text(results: &Results) -> String {
     lines.join("\n")
 }
 
-/// The tables of downtime and statements, each after an empty line.
+/// The tables of retries, downtime and statements, each after an empty line.
 pub(super) fn details(results: &Results, details: &[RunDetails]) -> String {
     let sheets = [
+        ("Retries by cause, and anomalies", "summary.csv", conflicts(results, details)),
         ("Downtime of each region", "downtime.csv", downtime(results, details)),
         ("Mean latency of each statement, in ms", "statements.csv", statements(results, details)),
     ];
@@ -84,11 +80,9 @@ fn sheet_text(sheet: &Sheet) -> String {
         None => text.clone(),
     };
     let mut shown = table();
-    shown.set_header(
-        sheet.texts.iter().cloned().chain(
-            names.iter().map(|it| it.trim_end_matches("_ms").replace("region_", "region\n")),
-        ),
-    );
+    shown.set_header(sheet.texts.iter().cloned().chain(names.iter().map(|it| {
+        it.trim_start_matches("retries_").trim_end_matches("_ms").replace("region_", "region\n")
+    })));
     for ((texts, _), cells) in sheet.rows.iter().zip(cells) {
         shown.add_row(texts.iter().map(short).chain(cells));
     }
@@ -204,7 +198,7 @@ mod tests {
     fn violations_are_printed_and_only_unexpected_ones_fail() {
         let results = results(&[(false, 0), (false, 7), (true, 1)]);
         assert_eq!(runs_with_unexpected_violations(&results), 1);
-        let text = text(&results);
+        let text = text(&results, &[]);
         assert_eq!(text.matches("\nviolation in run 2 (4ms): a cycle").count(), 5, "{text}");
         assert!(text.contains("run 2 (4ms): 2 more are in results.json"), "{text}");
         assert!(text.ends_with("\nexpected violation in run 3 (4ms): a cycle"), "{text}");
@@ -212,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_clean_check_is_reported() {
-        assert!(text(&results(&[(false, 0)])).ends_with("The checkers found no violation."));
+        assert!(text(&results(&[(false, 0)]), &[]).ends_with("The checkers found no violation."));
     }
 
     #[test]
