@@ -64,22 +64,22 @@ mod tablets;
 pub mod waits;
 
 pub use api::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, Columns, CommitPath, CommitProtocol,
-    CommitReport, Computed, ConcurrencyOptions, ConflictCause, Isolation, LeasedRead, Lock,
-    LockEpoch, LockMode, LockPolicy, LockSavepoint, Member, Mode, Mutation, OnePhaseTxn, OwnWrites,
-    Phases, Procedures, ReadAt, ReadSet, Row, RowLock, SOON, Savepoint, ScanRequest, ScanResult,
-    TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer,
-    WriteRequest, changes_within, row_of,
+    AdvisoryLock, Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, Columns, CommitPath,
+    CommitProtocol, CommitReport, Computed, ConcurrencyOptions, ConflictCause, Isolation,
+    LeasedRead, Lock, LockEpoch, LockMode, LockPolicy, LockSavepoint, LockedRow, Member, Mode,
+    Mutation, OnePhaseTxn, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, RowLock,
+    RowLockRequest, SOON, Savepoint, ScanRequest, ScanResult, TabletLock, TabletRead, TabletStatus,
+    TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer, WriteRequest, changes_within, row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;
 pub use gateway::Node;
-pub use gateway::client_session::{AdvisoryLock, Busy, ClientSession};
+pub use gateway::activity::{AdvisoryClaim, LockActivity, TransactionWait};
+pub use gateway::client_session::{Busy, ClientSession};
 pub use gateway::comparison::{ReplicaCheck, Verdict};
 pub use gateway::roster::Policy;
 pub use gateway::transaction::Transaction;
 pub use gateway::transaction::locking::Locking;
-pub use gateway::transaction::row_locks::{LockedRow, RowLockRequest};
 pub use gateway::transaction::state::{ReadRanges, Visits, Wait};
 pub use meridian_replication::admission::Safeguards;
 pub use meridian_replication::{Generation, Placement, PlacementChange, TabletDescriptor};

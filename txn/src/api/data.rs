@@ -8,6 +8,7 @@ use meridian_truetime::{Timestamp, TtInterval};
 use serde::{Deserialize, Serialize};
 
 use super::commit::CommitProtocol;
+use super::error::Result;
 use super::lock_mode::{LockMode, LockSavepoint};
 use super::locks::{LockEpoch, TxnMeta};
 
@@ -202,6 +203,8 @@ pub struct TxnLock {
     /// Whether the transaction restores lost locks. It then relies on the read's timestamp, so the
     /// leader lease must cover that.
     pub(crate) is_restorable: bool,
+    /// Whether a new lock on a key is released at once if its row has been deleted.
+    pub(crate) needs_row: bool,
     /// The lock epoch (fencing token) of the transaction's existing locks in the tablet. The read
     /// fails if those locks were lost.
     pub(crate) held: Option<LockEpoch>,
@@ -230,6 +233,11 @@ pub struct TabletRead {
 }
 
 impl TabletRead {
+    pub(crate) fn row(&self, key: Vec<u8>) -> Result<Option<Row>> {
+        let version = self.snapshot.get(&key, self.at)?;
+        Ok(version.and_then(|it| Some(Row { key, ts: it.ts, value: it.value? })))
+    }
+
     pub(crate) fn grant(&self) -> Grant {
         (self.at, self.hold, self.lock_wait)
     }

@@ -65,6 +65,7 @@ mod epochs;
 mod events;
 mod execute;
 mod executor;
+mod failures;
 mod gateway;
 mod groups;
 mod input;

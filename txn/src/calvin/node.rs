@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::calendar::Calendar;
 use super::events::Event;
+use super::failures::Failures;
 use super::groups::unavailable;
 use super::input_log;
 use super::outcomes::PendingOutcomes;
@@ -21,7 +22,6 @@ use super::partitions::{Boundaries, BoundaryHistory, Partitions};
 use super::progress::{Confirmations, Progress, is_complete};
 use super::reservation_table::ReservationTable;
 use super::sequencer::Sequencer;
-use super::turns::Failures;
 use super::vote_cache::VoteCache;
 use crate::api::{CATALOG_VERSION, CatalogVersion, Procedures, Result, TxnError};
 use crate::gateway::Node;

@@ -98,6 +98,11 @@ impl Active {
         lock(&self.progress).in_flight.iter().map(|(tablet, _)| *tablet).collect()
     }
 
+    /// When the oldest request in flight was first sent.
+    pub(super) fn oldest_request(&self) -> Option<Moment> {
+        lock(&self.progress).in_flight.iter().map(|(_, began)| *began).min()
+    }
+
     pub(super) fn is_open(&self) -> bool {
         lock(&self.progress).is_open
     }
@@ -144,6 +149,10 @@ impl ActiveTransactions {
 
     pub(super) fn get(&self, txn: TxnId) -> Option<Arc<Active>> {
         lock(&self.all).get(&txn).cloned()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Active>> {
+        lock(&self.all).values().cloned().collect()
     }
 
     pub(super) fn remove(&self, txn: TxnId) {

@@ -4,62 +4,43 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use meridian_storage::NodeId;
-use meridian_truetime::{Env, Moment};
-use serde::{Deserialize, Serialize};
+use meridian_truetime::{Env, Moment, TrueTime};
 
-use super::Node;
-use super::deadlock::registry::Blockers;
+use super::deadlock::registry::{Blockers, WaitRegistry};
 use super::deadlock::search::{Party, Resource};
-use super::transaction::new_meta;
-use crate::api::{Age, ConflictCause, TxnError, TxnId};
+use crate::api::{AdvisoryLock, Age, ConflictCause, SessionId, TxnError, TxnId};
 use crate::sync::lock;
-
-/// An advisory lock in one mode.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct AdvisoryLock {
-    /// The id of its database.
-    pub database: u64,
-    /// Its key, or its two keys with a comma between them.
-    pub key: String,
-    /// Whether it excludes all other holders.
-    pub is_exclusive: bool,
-}
-
-impl AdvisoryLock {
-    /// The lock with these fields.
-    #[must_use]
-    pub fn new(database: u64, key: &str, is_exclusive: bool) -> Self {
-        Self { database, key: key.to_owned(), is_exclusive }
-    }
-
-    /// Whether two sessions cannot hold these locks at once.
-    #[must_use]
-    pub fn conflicts(&self, other: &Self) -> bool {
-        (self.database, &self.key) == (other.database, &other.key)
-            && (self.is_exclusive || other.is_exclusive)
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct SessionId {
-    pub(crate) gateway: NodeId,
-    pub(crate) number: u64,
-}
 
 /// The sessions of one gateway.
 #[derive(Debug, Default)]
 pub(super) struct Sessions(Mutex<BTreeMap<SessionId, Weak<ClientSession>>>);
 
 impl Sessions {
+    pub(super) fn open(
+        self: &Arc<Self>,
+        id: SessionId,
+        process: i32,
+        env: Env,
+        clock: Arc<dyn TrueTime>,
+        waits: Arc<WaitRegistry>,
+    ) -> Arc<ClientSession> {
+        let (sessions, state) = (Arc::clone(self), Mutex::default());
+        let session = Arc::new(ClientSession { id, process, env, clock, waits, sessions, state });
+        lock(&self.0).insert(id, Arc::downgrade(&session));
+        session
+    }
+
     pub(super) fn get(&self, id: SessionId) -> Option<Arc<ClientSession>> {
         lock(&self.0).get(&id)?.upgrade()
     }
 
+    pub(super) fn all(&self) -> Vec<Arc<ClientSession>> {
+        lock(&self.0).values().filter_map(Weak::upgrade).collect()
+    }
+
     /// The sessions whose advisory locks conflict with `wanted`.
     pub(super) fn holders(&self, wanted: &AdvisoryLock) -> Vec<SessionId> {
-        let all: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
+        let all = self.all();
         let conflicts = |session: &&Arc<ClientSession>| {
             lock(&session.state).held.get(&wanted.key).is_some_and(|it| it.conflicts(wanted))
         };
@@ -67,13 +48,14 @@ impl Sessions {
     }
 }
 
-/// A client's session, to which [transactions belong](super::transaction::Transaction::belongs_to).
+/// A client's session, to which [transactions belong](crate::Transaction::belongs_to).
 #[derive(Debug)]
 pub struct ClientSession {
     pub(super) id: SessionId,
     pub(super) process: i32,
     env: Env,
-    node: Weak<Node>,
+    clock: Arc<dyn TrueTime>,
+    waits: Arc<WaitRegistry>,
     sessions: Arc<Sessions>,
     state: Mutex<State>,
 }
@@ -108,24 +90,6 @@ struct Awaiting<'s>(&'s ClientSession);
 impl Drop for Awaiting<'_> {
     fn drop(&mut self) {
         lock(&self.0.state).awaited = None;
-    }
-}
-
-impl Node {
-    /// Registers a session. Descriptions of deadlocks name it by its `process` id.
-    #[must_use]
-    pub fn open_session(&self, process: i32) -> Arc<ClientSession> {
-        let TxnId { gateway, number } = self.transactions.next_id();
-        let session = Arc::new(ClientSession {
-            id: SessionId { gateway, number },
-            process,
-            env: Arc::clone(self.env()),
-            node: Weak::clone(&self.this),
-            sessions: Arc::clone(&self.sessions),
-            state: Mutex::default(),
-        });
-        lock(&self.sessions.0).insert(session.id, Arc::downgrade(&session));
-        session
     }
 }
 
@@ -187,13 +151,14 @@ impl ClientSession {
     /// Reports that the session waits for an advisory lock, until the future is dropped. Returns if
     /// the session must give up to end a deadlock. `age` is that of its transaction.
     pub async fn deadlock(&self, wanted: AdvisoryLock, age: Option<Age>) -> TxnError {
-        let Some(node) = self.node.upgrade() else { return std::future::pending().await };
         lock(&self.state).awaited = Some(wanted.clone());
         let _awaiting = Awaiting(self);
-        let waiter = (Party::Session(self.id), age.unwrap_or_else(|| new_meta(&node).age));
+        let first = TxnId { gateway: self.id.gateway, number: self.id.number };
+        let waiter =
+            (Party::Session(self.id), age.unwrap_or(Age { began: self.clock.now().latest, first }));
         let (resource, id) = (Resource::Advisory(wanted.key.clone()), self.id);
         let holders = move || Blockers::holders([Party::Holders(wanted.clone(), id)]);
-        let waiting = node.waits.register(waiter, resource, self.env.moment(), holders);
+        let waiting = self.waits.register(waiter, resource, self.env.moment(), holders);
         self.set_conflict(waiting.deadlock().await);
         TxnError::Conflict
     }

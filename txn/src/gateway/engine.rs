@@ -18,7 +18,7 @@ use meridian_truetime::{Moment, Timestamp};
 use super::Node;
 use super::retry::Retry;
 use super::transaction::Transaction;
-use super::transaction::restore::GrantedLocks;
+use super::transaction::state::GrantedLocks;
 use crate::api::{
     Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, LockSavepoint, Member, OwnWrites,
     Procedures, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock,

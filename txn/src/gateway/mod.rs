@@ -19,6 +19,7 @@
 
 mod abandonment;
 mod active_transactions;
+pub(crate) mod activity;
 pub(crate) mod admin;
 pub(crate) mod client_session;
 pub(crate) mod comparison;
@@ -36,6 +37,7 @@ pub(crate) mod requests;
 pub(crate) mod retry;
 pub(crate) mod roster;
 pub(crate) mod routing;
+mod row_lock_service;
 pub(crate) mod rpc;
 mod search;
 mod service;

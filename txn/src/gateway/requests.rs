@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::deadlock::search::Party;
 use super::rpc::{Effect, ask};
-use super::transaction::row_locks::RowLockRequest;
-use crate::api::{ReadAt, Result, ScanRequest, TxnLock};
+use crate::api::{ReadAt, Result, RowLockRequest, ScanRequest, TxnLock};
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// A request that needs no commit protocol.

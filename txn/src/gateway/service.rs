@@ -7,8 +7,7 @@ use meridian_truetime::{Timestamp, Work};
 
 use super::requests::{Request, Stale};
 use super::rpc::{Rpc, answer};
-use super::transaction::row_locks;
-use super::{Node, comparison, deadlock};
+use super::{Node, comparison, deadlock, row_lock_service};
 use crate::api::{LeasedRead, ReadAt, Result, Row, ScanRequest, ScanResult, TabletRead, TxnError};
 
 /// The approximate size limit of a scan's response.
@@ -52,7 +51,7 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             answer(Ok((read.grant(), read_page(node, &read, &scan).await?)))
         }
         Request::LockRows { tablet, lock, keys, rows } => {
-            answer(Box::pin(row_locks::serve(node, (tablet, lock), keys, rows)).await)
+            answer(Box::pin(row_lock_service::serve(node, (tablet, lock), keys, rows)).await)
         }
         Request::Waits(parties) => answer(Ok(deadlock::report(node, parties))),
         Request::Status => answer(node.replicas()),
@@ -90,12 +89,8 @@ async fn serve_stale(node: &Node, stale: Stale) -> Result<Bytes> {
     })
 }
 
-pub(super) fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>> {
-    let row = |key: Vec<u8>| {
-        let version = read.snapshot.get(&key, read.at)?;
-        Ok(version.and_then(|it| Some(Row { key, ts: it.ts, value: it.value? })))
-    };
-    keys.into_iter().map(row).collect()
+fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>> {
+    keys.into_iter().map(|key| read.row(key)).collect()
 }
 
 async fn read_page(node: &Node, read: &TabletRead, scan: &ScanRequest) -> Result<ScanResult> {

@@ -27,8 +27,7 @@ use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Read
 use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, RESPONSE_TIMEOUT};
-use crate::gateway::transaction::restore::GrantedLocks;
-use crate::gateway::transaction::state::Wait;
+use crate::gateway::transaction::state::{GrantedLocks, Wait};
 use crate::gateway::transaction::{Transaction, locking, new_meta};
 use crate::tablets::map::SYSTEM_TABLET;
 

@@ -13,7 +13,7 @@ use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::locking::ask_locked;
-use crate::gateway::transaction::restore::GrantedLocks;
+use crate::gateway::transaction::state::GrantedLocks;
 
 /// The most ranges in one request.
 const BATCH: usize = 1_000;

@@ -17,9 +17,9 @@ use meridian_truetime::{
     World,
 };
 use meridian_txn::{
-    CalvinOptions, Member, Mutation, Node, NodeOptions, PlacementChange, ReadAt, ReadSet,
-    SYSTEM_TABLET, SplitOptions, TabletDescriptor, TxnError, WriteRequest, directory_put,
-    table_range,
+    CalvinOptions, LockPolicy, Member, MembershipOptions, Mutation, Node, NodeOptions,
+    PlacementChange, ReadAt, ReadSet, SYSTEM_TABLET, SplitOptions, TabletDescriptor, TxnError,
+    WriteRequest, directory_put, table_range,
 };
 
 /// A table for tests.
@@ -49,6 +49,7 @@ pub struct Setup {
     pub request: Duration,
     /// What a durable write takes.
     pub sync: Duration,
+    pub lock_policy: LockPolicy,
 }
 
 impl Default for Setup {
@@ -67,6 +68,7 @@ impl Default for Setup {
             piece: meridian_txn::CHUNK_BYTES,
             epoch: None,
             partitions: 1,
+            lock_policy: LockPolicy::default(),
             request: Duration::ZERO,
             sync: Duration::ZERO,
         }
@@ -167,7 +169,9 @@ impl Cluster {
         });
         let mut timing = Timing::for_round_trip(self.topology.longest_round_trip());
         timing.log_keep = self.setup.log_keep.unwrap_or(timing.log_keep);
-        let node = Node::start(NodeOptions {
+        let mut cluster = MembershipOptions::default();
+        cluster.concurrency.lock_policy = self.setup.lock_policy;
+        let options = NodeOptions {
             id,
             members: members.collect(),
             env: as_env,
@@ -185,8 +189,8 @@ impl Cluster {
                 .setup
                 .epoch
                 .map(|epoch| CalvinOptions { epoch, partitions: self.setup.partitions }),
-        });
-        let node = node.await.expect("starts");
+        };
+        let node = Node::start_with(options, cluster).await.expect("starts");
         self.lock().insert(number, Running { env, node, storage });
     }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::{Age, CommitProtocol, Mode, Node, Transaction, TxnError, Wait, table_range};
+use meridian_txn::{
+    Age, CommitProtocol, LockPolicy, Mode, Node, Transaction, TxnError, Wait, table_range,
+};
 
 use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
 use crate::kv::{get, put, scan};
@@ -157,9 +159,14 @@ fn who_is_about_to_commit_gives_way_to_an_older_transaction() {
 
 /// In virtual time: the periodic check alone would take up to a second.
 #[test]
-fn a_deadlock_through_a_committing_transaction_is_broken_at_once() {
-    for delay in [0, 60, 120, 180] {
-        run(1, "local", Duration::ZERO, |cluster| async move {
+fn a_deadlock_through_a_committing_transaction_is_broken_quickly() {
+    let policies = [(LockPolicy::WoundWait, millis(10)), (LockPolicy::Wait, millis(250))];
+    for (delay, (lock_policy, limit)) in
+        [0, 60, 120, 180].into_iter().flat_map(|delay| policies.map(|it| (delay, it)))
+    {
+        let setup =
+            Setup { topology: "local", epsilon: Duration::ZERO, lock_policy, ..Setup::default() };
+        run_setup(setup, |cluster| async move {
             two_tablets(&cluster, 3).await;
             let node = cluster.node(1);
             node.env().sleep(millis(delay)).await;
@@ -173,7 +180,7 @@ fn a_deadlock_through_a_committing_transaction_is_broken_at_once() {
             };
             let (young, (waited, read)) = futures::join!(young.commit(), closes_the_cycle);
             assert_eq!((young, read), (Err(TxnError::Conflict), Ok(100)));
-            assert!(waited < millis(10), "{waited:?}");
+            assert!(waited < limit, "{waited:?}");
         });
     }
 }

@@ -101,12 +101,18 @@ impl WaitRegistry {
     }
 
     /// The parties with a request that began to wait at a selected time.
-    pub(super) fn waiters(&self, select: impl Fn(Moment) -> bool) -> Vec<Party> {
+    pub(crate) fn waiters(&self, select: impl Fn(Moment) -> bool) -> Vec<Party> {
         let all = lock(&self.blocked);
         all.iter().filter(|(_, it)| select(it.since)).map(|((party, _), _)| party.clone()).collect()
     }
 
-    pub(super) fn edges_from(&self, waiter: &Party, node: NodeId) -> Vec<Edge> {
+    /// When the oldest of a party's requests began to wait.
+    pub(crate) fn since(&self, waiter: &Party) -> Option<Moment> {
+        let own = (waiter.clone(), 0)..=(waiter.clone(), u64::MAX);
+        lock(&self.blocked).range(own).map(|(_, it)| it.since).min()
+    }
+
+    pub(crate) fn edges_from(&self, waiter: &Party, node: NodeId) -> Vec<Edge> {
         let own = (waiter.clone(), 0)..=(waiter.clone(), u64::MAX);
         let own: Vec<_> =
             lock(&self.blocked).range(own).map(|((_, id), it)| (*id, Arc::clone(it))).collect();

@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use meridian_storage::{NodeId, TabletId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Age, TxnId};
-use crate::gateway::client_session::{AdvisoryLock, SessionId};
+use crate::api::{AdvisoryLock, Age, SessionId, TxnId};
 
 /// A vertex of the wait-for graph.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -4,13 +4,24 @@ use std::sync::Arc;
 
 use meridian_truetime::{Moment, Timestamp};
 
-use crate::api::{Age, CatalogVersion, CommitProtocol, Procedures, Result, WriteRequest};
+use crate::api::{
+    Age, CatalogVersion, CommitProtocol, Procedures, Result, SessionId, WriteRequest,
+};
 use crate::gateway::Node;
+use crate::gateway::client_session::ClientSession;
 use crate::gateway::transaction::{self, Transaction, validation};
 
 impl Node {
+    /// Registers a session. Descriptions of deadlocks name it by its `process` id.
+    #[must_use]
+    pub fn open_session(&self, process: i32) -> Arc<ClientSession> {
+        let id = SessionId { gateway: self.id(), number: self.transactions.next_id().number };
+        let (env, clock) = (Arc::clone(self.env()), Arc::clone(self.clock()));
+        self.sessions.open(id, process, env, clock, Arc::clone(&self.waits))
+    }
+
     /// Begins a transaction whose commit timestamp will be greater than the timestamp `after`. A
-    /// retry passes the `age` of its first attempt, to keep its wound-wait priority.
+    /// retry passes the `age` of its first attempt, to keep its priority.
     pub fn begin(
         self: &Arc<Self>,
         age: Option<Age>,

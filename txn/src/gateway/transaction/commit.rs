@@ -5,6 +5,7 @@ use meridian_truetime::Timestamp;
 use super::{Transaction, restore};
 use crate::api::{CommitPath, CommitReport, Committed, ConflictCause, OwnWrites, Result, TxnError};
 use crate::gateway::abandonment;
+use crate::sync::lock;
 
 impl Transaction {
     /// Commits, and returns the commit timestamp, or [`Timestamp::MIN`] if nothing was written.
@@ -44,7 +45,7 @@ impl Transaction {
     /// Tries to abort the transaction after the future of [`Self::commit`] was dropped. Returns
     /// false if it may have committed, or still may.
     pub async fn cancel(&self) -> bool {
-        let successor = self.state().successor.clone();
+        let successor = lock(&self.successor).clone();
         self.node.engine.commits.cancel(successor.as_deref().unwrap_or(self)).await
     }
 
@@ -63,20 +64,41 @@ async fn commit_writes(txn: &Transaction) -> Result<Committed> {
         (state.writes.finish(), size, state.is_restorable())
     };
     match is_restorable && txn.active.is_open() {
-        true => Box::pin(restore::commit(txn, writes, size)).await,
+        true => Box::pin(attempt_repeatedly(txn, writes, size)).await,
         false => attempt(txn, writes, size).await,
     }
 }
 
-pub(super) async fn attempt(
-    txn: &Transaction,
-    writes: OwnWrites,
-    size: usize,
-) -> Result<Committed> {
+async fn attempt(txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed> {
     txn.restore_locks().await.inspect_err(|_| txn.roll_back())?;
     if !txn.active.close() {
         return Err(TxnError::Conflict);
     }
     let outcome = txn.node.engine.commits.commit(txn, writes, size).await;
     outcome.map_err(|error| ConflictCause::of(&error).map_or(error, |cause| txn.conflict(cause)))
+}
+
+/// Commits, and tries again after each conflict that no other transaction has caused.
+async fn attempt_repeatedly(
+    txn: &Transaction,
+    writes: OwnWrites,
+    size: usize,
+) -> Result<Committed> {
+    txn.state().has_conflict = false;
+    let mut outcome = attempt(txn, writes.clone(), size).await;
+    for _ in 0..restore::ATTEMPTS {
+        if !matches!(outcome, Err(TxnError::Conflict)) || txn.state().has_conflict {
+            break;
+        }
+        // Without heartbeats, the failed attempt's locks expire even if their release is lost.
+        txn.node.transactions.remove(txn.id());
+        let next = txn.successor();
+        let _ = txn.node.refresh_directory().await;
+        outcome = attempt(&next, writes.clone(), size).await;
+        let (mut own, next) = (txn.state(), next.state());
+        (own.after, own.report, own.path) = (next.after, next.report, next.path);
+        own.lock_wait += next.lock_wait;
+        own.has_conflict = next.has_conflict;
+    }
+    outcome
 }

@@ -6,9 +6,8 @@ use std::time::Duration;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Moment, Timestamp};
 
-use super::Transaction;
-use super::restore::{self, GrantedLocks};
-use super::state::Wait;
+use super::state::{GrantedLocks, Restorable, Wait};
+use super::{Transaction, restore};
 use crate::api::{
     ConflictCause, Grant, LockEpoch, LockMode, LockSavepoint, Mode, ReadAt, Result, Row,
     ScanRequest, ScanResult, TxnError, TxnLock,
@@ -43,6 +42,7 @@ impl Locking {
             mode: self.mode,
             savepoint: self.savepoint,
             is_restorable: self.ranges.is_some(),
+            needs_row: false,
             held: txn.held.get(*tablet),
             wait: self.until.map_or(UNLIMITED_WAIT, |until| until.since(self.now())),
             snapshot: self.snapshot,
@@ -191,7 +191,7 @@ impl Transaction {
     /// undoes. A serializable transaction keeps them as read locks, because it has seen those rows.
     pub fn unlock_since(&self, first: LockSavepoint) {
         let end = self.lock_savepoint();
-        let forget = |it: &mut restore::Restorable| it.locks.retain(|it| it.savepoint < first);
+        let forget = |it: &mut Restorable| it.locks.retain(|it| it.savepoint < first);
         let keeps_reads = self.state().restorable.as_mut().map(forget).is_none();
         self.concurrency().unlock(self, first..end, keeps_reads);
     }

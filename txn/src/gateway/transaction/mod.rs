@@ -19,8 +19,8 @@ mod commit;
 mod leased;
 pub(crate) mod locking;
 mod reads;
-pub(crate) mod restore;
-pub(crate) mod row_locks;
+mod restore;
+mod row_locks;
 pub(crate) mod state;
 pub(super) mod validation;
 mod visits;
@@ -60,6 +60,8 @@ pub struct Transaction {
     state: Mutex<State>,
     pub(crate) held: Arc<LockEpochs>,
     active: Arc<Active>,
+    /// The attempt that continues a commit whose locks were lost.
+    successor: Mutex<Option<Arc<Self>>>,
     /// Under Calvin: the ranges whose writers this transaction has asked to delay during a long
     /// read ([`Transaction::reserve`]). The mutex serializes the calls of that method.
     pub(crate) announced: tokio::sync::Mutex<Vec<KeyRange>>,
@@ -282,6 +284,7 @@ pub(super) fn begin(
         state: Mutex::new(state),
         held: Arc::clone(&active.held),
         active,
+        successor: Mutex::default(),
         announced: tokio::sync::Mutex::default(),
     }
 }

@@ -8,10 +8,9 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp};
 use tokio::sync::{oneshot, watch};
 
-use super::Transaction;
-use super::restore::Restorable;
 use crate::api::{
-    CatalogDependency, Columns, CommitPath, CommitReport, Leased, LockSavepoint, WriteBuffer,
+    CatalogDependency, Columns, CommitPath, CommitReport, Leased, LockMode, LockSavepoint,
+    WriteBuffer,
 };
 use crate::sync::lock;
 use crate::tablets::protected_timestamps::Reading;
@@ -62,8 +61,6 @@ pub(crate) struct State {
     /// The savepoint that new locks belong to.
     pub(super) savepoint: LockSavepoint,
     pub(super) restorable: Option<Restorable>,
-    /// The attempt that continues a commit whose locks were lost.
-    pub(super) successor: Option<Arc<Transaction>>,
     /// Whether a conflict with a known cause has occurred.
     pub(super) has_conflict: bool,
     /// The tablet to which the commit request was sent.
@@ -74,6 +71,35 @@ pub(crate) struct State {
     pub(crate) visits: Visits,
     pub(crate) report: CommitReport,
     pub(crate) path: CommitPath,
+}
+
+/// The locks of one request.
+#[derive(Clone, Debug)]
+pub(crate) struct GrantedLocks {
+    pub(crate) ranges: Vec<KeyRange>,
+    pub(crate) mode: LockMode,
+    pub(crate) savepoint: LockSavepoint,
+    /// The rows must not have changed since this timestamp.
+    pub(crate) at: Timestamp,
+}
+
+/// The state of a transaction that restores lost locks.
+#[derive(Debug, Default)]
+pub(super) struct Restorable {
+    pub(super) locks: Vec<GrantedLocks>,
+    /// Keeps the versions that would show a change from garbage collection.
+    pub(super) protection: Option<Reading>,
+    /// How many losses were noticed, and how many of them are repaired.
+    pub(super) losses: u64,
+    pub(super) restored: u64,
+    /// See `Transaction::rely_on_locks`.
+    pub(super) is_disabled: bool,
+}
+
+impl State {
+    pub(super) fn is_restorable(&self) -> bool {
+        self.restorable.as_ref().is_some_and(|it| !it.is_disabled)
+    }
 }
 
 /// A shared handle to the read set of a transaction that takes no locks.

@@ -18,8 +18,8 @@ use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::api::{
-    ConflictCause, Lock, LockEpoch, LockPolicy, LockSavepoint, Mode, Mutation, Result, TxnError,
-    TxnId, TxnMeta,
+    ConflictCause, Lock, LockEpoch, LockMode, LockPolicy, LockSavepoint, Mode, Mutation, Result,
+    TxnError, TxnId, TxnMeta,
 };
 use crate::gateway::deadlock::registry::{Blockers, WaitRegistry};
 use crate::gateway::deadlock::search::{Party, Resource, Verdict};
@@ -275,6 +275,18 @@ impl Locks {
     /// See [`LockTable::keep_row_lock`].
     pub(super) fn keep_row_lock(&self, txn: TxnMeta, key: &KeyRange) -> bool {
         lock(&self.state).table.keep_row_lock(txn.id, txn.age, key)
+    }
+
+    /// Whether a transaction has a lock of any mode on a whole range.
+    pub(crate) fn has_any(&self, txn: TxnId, range: &KeyRange) -> bool {
+        lock(&self.state).table.covers(txn, range, LockMode::NONE, |_| true)
+    }
+
+    /// See [`LockTable::release_key`].
+    pub(crate) fn release_key(&self, txn: TxnId, key: &[u8]) {
+        let mut state = lock(&self.state);
+        let effects = state.table.release_key(txn, key);
+        state.apply(effects);
     }
 
     /// See [`LockTable::unlock`].

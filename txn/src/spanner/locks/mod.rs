@@ -11,7 +11,8 @@
 //!   transactions, and for *pinned* ones, which are committing. The table reports a wait for a younger
 //!   pinned transaction (`Effect::Pressed`), so that its coordinator can abort it.
 //! * Requests are granted in order of age, except that a transaction passes the requests that wait
-//!   for it. A retry keeps its age, so each transaction eventually is the oldest, and none starves.
+//!   for it (and see [`Claim::passes_row_locks`]). A retry keeps its age, so each transaction
+//!   eventually is the oldest, and none starves.
 //!
 //! # Caveats
 //!
@@ -28,7 +29,7 @@ use meridian_storage::KeyRange;
 use meridian_truetime::mutants;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Age, Lock, LockMode, LockPolicy, LockSavepoint, Mode, RowLock, TxnId};
+use crate::api::{Age, Columns, Lock, LockMode, LockPolicy, LockSavepoint, Mode, RowLock, TxnId};
 
 /// What a request does when it can't be granted at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,12 +85,20 @@ pub(crate) struct Claim {
     pub(crate) range: KeyRange,
     pub(crate) mode: LockMode,
     pub(crate) savepoint: LockSavepoint,
+    /// Whether it is granted ahead of older requests for the row lock on one key, as in PostgreSQL.
+    /// A stream of such claims can starve a stronger one.
+    pub(crate) passes_row_locks: bool,
 }
 
 impl Claim {
     /// A lock that lasts until its transaction ends.
     pub(crate) fn new(range: KeyRange, mode: impl Into<LockMode>) -> Self {
-        Self { range, mode: mode.into(), savepoint: LockSavepoint::default() }
+        Self {
+            range,
+            mode: mode.into(),
+            savepoint: LockSavepoint::default(),
+            passes_row_locks: false,
+        }
     }
 }
 
@@ -249,6 +258,18 @@ impl LockTable {
         is_locked
     }
 
+    /// Releases a transaction's locks on one key.
+    pub(crate) fn release_key(&mut self, owner: TxnId, key: &[u8]) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if let Some(here) = self.owners.get_mut(&owner).filter(|it| !it.pinned)
+            && let Some(position) = here.keys.iter().rposition(|it| it == key)
+        {
+            remove(&mut self.keys, [here.keys.remove(position)], owner);
+            self.grant_waiting(&mut effects);
+        }
+        effects
+    }
+
     /// Releases the locks that a transaction took under some savepoints, or reduces them to read locks.
     pub(crate) fn unlock(
         &mut self,
@@ -276,7 +297,7 @@ impl LockTable {
             remains
         };
         here.keys.retain(|key| reduce_at(&mut self.keys, key));
-        here.ranges.retain_mut(|Claim { range, mode, savepoint }| {
+        here.ranges.retain_mut(|Claim { range, mode, savepoint, .. }| {
             !savepoints.contains(savepoint)
                 || reduce_at(&mut self.ranges, &range.start) && reduce(mode, *savepoint)
         });
@@ -349,7 +370,7 @@ impl LockTable {
     }
 
     /// As [`Self::has`], among the locks of the selected savepoints.
-    fn covers(
+    pub(crate) fn covers(
         &self,
         owner: TxnId,
         range: &KeyRange,
@@ -444,8 +465,10 @@ impl LockTable {
     /// An older transaction with a conflicting request, unless that request waits for `owner`.
     fn older(&self, owner: TxnId, age: Age, claim: &Claim) -> Option<TxnId> {
         let mut before = self.waiting.range(..(age, RequestId(0))).map(|(_, waiting)| waiting);
+        let passes = claim.passes_row_locks && self.policy == LockPolicy::Wait;
         let first = before.find(|other| {
-            other.owner != owner
+            !(passes && other.claim.range.is_point() && other.claim.mode.writes == Columns::NONE)
+                && other.owner != owner
                 && other.claim.mode.conflicts(claim.mode)
                 && overlap(&other.claim.range, &claim.range)
                 && !(self.knows(owner) && self.holders(other.owner, &other.claim).contains(&owner))
@@ -456,7 +479,7 @@ impl LockTable {
     fn grant(&mut self, owner: TxnId, age: Age, claim: Claim) {
         let new = Owner { age, pinned: false, keys: Vec::new(), ranges: Vec::new() };
         let here = self.owners.entry(owner).or_insert(new);
-        let Claim { ref range, mode, savepoint } = claim;
+        let Claim { ref range, mode, savepoint, .. } = claim;
         if !range.is_point() {
             let held = Held { owner, mode, savepoint, end: range.end.clone() };
             self.ranges.entry(range.start.clone()).or_default().push(held);

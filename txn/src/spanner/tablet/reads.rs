@@ -52,9 +52,17 @@ pub(crate) async fn locked(
     // but their locks were lost in the leader change, so locking would not wait for them.
     let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
-    let wanted =
-        ranges.iter().map(|range| Claim { range: range.clone(), mode, savepoint }).collect();
-    let began = env.moment();
+    let wanted = ranges
+        .iter()
+        .map(|range| Claim {
+            range: range.clone(),
+            mode,
+            savepoint,
+            passes_row_locks: request.is_restorable,
+        })
+        .collect();
+    let is_new = |key: &&KeyRange| request.needs_row && !leader.locks.has_any(meta.id, key);
+    let (new, began) = (ranges.iter().filter(is_new).collect::<Vec<_>>(), env.moment());
     let acquire = leader.acquire(meta, held, wanted, wait_policy(wait));
     let hold = Some(leader.locks.with_timeout(wait, acquire).await?);
     let lock_wait = env.moment().since(began);
@@ -64,6 +72,11 @@ pub(crate) async fn locked(
         leader.term.reserve(at).await?;
     }
     let snapshot = leader.view(&ranges)?;
+    for key in new {
+        if snapshot.get(&key.start, at)?.is_none_or(|it| it.value.is_none()) {
+            leader.locks.release_key(meta.id, &key.start);
+        }
+    }
     // Check again, because the tablet may have been split during the wait.
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
     Ok(TabletRead { at, hold, lock_wait, snapshot })
