@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::benchmarks::{Retries, RetryCause};
 use crate::client::{Client, ClientError};
+use crate::retries::{Retries, RetryCause};
 
 /// How a session is asked.
 pub const ASK: &str = "SHOW meridian.last_commit";

@@ -25,6 +25,7 @@ pub mod experiments;
 mod fake;
 pub mod histories;
 pub mod reports;
+mod retries;
 mod rng;
 pub mod workloads;
 

@@ -11,9 +11,10 @@ use super::statements::Statements;
 use super::statistics::{DIGITS, float};
 use super::{
     Done, Downtime, Ended, Latencies, Measured, Phases, Record, Retries, Seat, Second,
-    StatementSample, StatementTotals, Window, retries,
+    StatementSample, StatementTotals, Window,
 };
 use crate::client::ClientError;
+use crate::retries;
 
 /// The longest latency in microseconds: an hour.
 const LONGEST: u64 = 3_600_000_000;
