@@ -137,13 +137,11 @@ impl Binder<'_> {
         clauses: &Clauses<'_>,
         query: &ast::Query,
     ) -> Result<(Option<Source>, Vec<Assignments>), SqlError> {
-        if !query.locks.is_empty() {
-            return Err(SqlError::unsupported("INSERT ... SELECT ... FOR UPDATE is not supported"));
-        }
         let is_plain = query.with.is_none()
             && query.order_by.is_none()
             && query.limit_clause.is_none()
-            && query.fetch.is_none();
+            && query.fetch.is_none()
+            && query.locks.is_empty();
         match query.body.as_ref() {
             ast::SetExpr::Values(values) if is_plain => {
                 return self.values(scope, list, clauses, &values.rows);

@@ -19,6 +19,7 @@ use crate::error_mapping::sql_error;
 use crate::exec::scan::Modes;
 use crate::plan::Scope;
 use crate::plan::row_marks::{Clause, IfLocked, Targets};
+use crate::rewrite::{alias, factors};
 
 /// The row locks that a query takes.
 #[derive(Debug, Default)]
@@ -47,10 +48,7 @@ impl Locking {
         let select = lockable(scope, first, &query.body)?;
         let mut this = Self { clause: Some(name(first)), ..Self::default() };
         let (mut tables, mut targets) = (Vec::new(), BTreeMap::new());
-        for from in &select.from {
-            named(&from.relation, &mut tables);
-            from.joins.iter().for_each(|join| named(&join.relation, &mut tables));
-        }
+        factors(select).for_each(|factor| named(factor, &mut tables));
         let with_names = query.with.iter().flat_map(|with| &with.cte_tables);
         let with_names: Vec<_> = with_names.map(|it| fold(&it.alias.name)).collect();
         for clause in &query.locks {
@@ -60,7 +58,8 @@ impl Locking {
             let of = lock_clause::table(clause).into_iter().map(fold).collect::<Vec<_>>().join(".");
             let mut chosen =
                 tables.iter().filter(|(alias, _)| of.is_empty() || *alias == of).peekable();
-            if chosen.peek().is_none() && !of.is_empty() {
+            let is_named = |factor| alias(factor).is_some_and(|it| fold(&it) == of);
+            if chosen.peek().is_none() && !of.is_empty() && !factors(select).any(is_named) {
                 let message = format!(
                     "relation \"{of}\" in {} clause not found in FROM clause",
                     name(clause)

@@ -169,6 +169,7 @@ struct PreparedState {
     /// What the role and the search path were derived from.
     lookups: Lookups,
     epoch: u64,
+    isolation: isolation::Level,
     state: Arc<SessionState>,
     relations: Arc<dyn Relations>,
     database: Arc<str>,
@@ -345,6 +346,7 @@ impl StatementContext {
         if let Some(cached) = cached.as_ref()
             && cached.catalog == snapshot.version
             && cached.epoch == self.epoch
+            && cached.isolation == self.isolation()
             && cached.privileges == version
             && cached.is_limited == is_limited
         {
@@ -391,6 +393,7 @@ impl StatementContext {
             is_limited,
             lookups,
             epoch: self.epoch,
+            isolation: self.isolation(),
             state: Arc::new(state),
             relations,
             database: self.database.as_str().into(),
@@ -421,6 +424,7 @@ impl StatementContext {
                 .settings
                 .all()
                 .map(|(name, value, _)| (name.to_lowercase(), value.to_owned()))
+                .chain([("transaction_isolation".to_owned(), self.isolation().name().to_owned())])
                 .collect(),
         }
     }

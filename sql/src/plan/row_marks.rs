@@ -53,7 +53,7 @@ pub(crate) struct Mark {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Input {
     Stored,
-    /// The rows in the slots from [`RECHECKED`] on. The plan loses its sorts and limits.
+    /// The rows in the slots from [`RECHECKED`] on. The plan loses its limits.
     Supplied,
 }
 
@@ -105,6 +105,12 @@ fn passes_rows(plan: &LogicalPlan) -> bool {
     is_stored(plan) || is_transparent(plan) && plan.inputs().into_iter().all(passes_rows)
 }
 
+/// Whether one stored row can yield several rows of a plan. Only their order matters to a recheck.
+fn repeats_rows(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Join(_) | LogicalPlan::Unnest(_))
+        || plan.inputs().into_iter().any(repeats_rows)
+}
+
 fn is_transparent(plan: &LogicalPlan) -> bool {
     use LogicalPlan as P;
     matches!(
@@ -146,8 +152,13 @@ impl Marker {
             (LogicalPlan::Limit(_), Place::Locked((_, IfLocked::Skip))) => {
                 unsupported("SKIP LOCKED outside of a subquery with LIMIT is not supported")
             }
-            (LogicalPlan::Sort(_) | LogicalPlan::Limit(_), _) if self.input == Input::Supplied => {
-                self.visit(plan.inputs()[0], place)
+            (LogicalPlan::Limit(limit), _) if self.input == Input::Supplied => {
+                self.visit(&limit.input, place)
+            }
+            (LogicalPlan::Sort(sort), _)
+                if self.input == Input::Supplied && !repeats_rows(plan) =>
+            {
+                self.visit(&sort.input, place)
             }
             (LogicalPlan::Unnest(unnest), _) => {
                 plan.with_new_exprs(Vec::new(), vec![self.visit(&unnest.input, place)?])

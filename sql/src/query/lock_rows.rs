@@ -9,7 +9,7 @@
 //! At SERIALIZABLE every candidate is rechecked under locks, so only the choice of rows is not
 //! serializable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use datafusion::common::ScalarValue;
@@ -63,8 +63,9 @@ pub(crate) struct LockRows<'r> {
     /// How many more rows OFFSET leaves out, and how many more are locked, including those.
     skipped: usize,
     wanted: usize,
-    /// A recheck returns all rows that come from its stored rows, so it runs once for them.
-    rechecked: BTreeSet<Keys>,
+    /// A recheck returns all rows that come from its stored rows, such as one for each row of a joined
+    /// VALUES list. The candidates with these keys take them in order.
+    rechecked: BTreeMap<Keys, VecDeque<Row>>,
 }
 
 impl<'r> LockRows<'r> {
@@ -84,7 +85,7 @@ impl<'r> LockRows<'r> {
             chunk_rows: chunk_rows.min(KEYS_PER_REQUEST),
             skipped: 0,
             wanted: usize::MAX,
-            rechecked: BTreeSet::new(),
+            rechecked: BTreeMap::new(),
         }
     }
 
@@ -119,9 +120,7 @@ impl<'r> LockRows<'r> {
             let lacks_row = |it: &Candidate| it.row.is_none() && !it.versions.contains_key(&number);
             chunk = self.lock(chunk, number, lacks_row).await?;
         }
-        chunk.retain(|it| it.row.is_some() || self.rechecked.insert(it.keys.clone()));
         let mut rows = self.results(chunk).await?;
-        rows.truncate(self.wanted);
         self.wanted -= rows.len();
         self.skipped -= rows.drain(..self.skipped.min(rows.len())).count();
         Ok(Some(rows))
@@ -252,23 +251,27 @@ impl<'r> LockRows<'r> {
 
     /// The rows of locked candidates, in their order.
     async fn results(&mut self, chunk: Vec<Candidate>) -> Result<Vec<Row>, QueryError> {
+        let mut due: BTreeMap<_, _> =
+            chunk.iter().filter(|it| it.row.is_none()).map(|it| (&it.keys, it)).collect();
+        due.retain(|keys, _| !self.rechecked.contains_key(*keys));
+        let due: Vec<_> = due.into_values().collect();
         // The rows of a single table are rechecked together. Those of a join could find new partners.
         let is_join = self.plans.marks.len() > 1;
-        let together: Vec<_> = chunk.iter().filter(|it| it.row.is_none() && !is_join).collect();
-        let (mut rechecked, mut rows) = (self.recheck(&together).await?, Vec::new());
-        for candidate in chunk {
-            match candidate.row {
-                Some(row) => rows.push(row),
-                None if is_join => {
-                    rows.extend(self.recheck(&[&candidate]).await?.into_values().flatten());
-                }
-                None => {
-                    let keys = vec![candidate.versions.into_values().next().map(|row| row.key)];
-                    rows.extend(rechecked.remove(&keys).into_iter().flatten());
-                }
+        for group in due.chunks(if is_join { 1 } else { usize::MAX }) {
+            let mut found = self.recheck(group).await?;
+            for candidate in group {
+                let rows = if is_join {
+                    std::mem::take(&mut found).into_values().flatten().collect()
+                } else {
+                    let keys = vec![candidate.versions.get(&0).map(|row| row.key.clone())];
+                    found.remove(&keys).unwrap_or_default()
+                };
+                self.rechecked.insert(candidate.keys.clone(), rows.into());
             }
         }
-        Ok(rows)
+        let result =
+            |it: Candidate| it.row.or_else(|| self.rechecked.get_mut(&it.keys)?.pop_front());
+        Ok(chunk.into_iter().filter_map(result).collect())
     }
 
     /// Runs the query over the stored rows of some candidates.
@@ -277,9 +280,6 @@ impl<'r> LockRows<'r> {
         candidates: &[&Candidate],
     ) -> Result<BTreeMap<Keys, Vec<Row>>, QueryError> {
         let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        if candidates.is_empty() {
-            return Ok(found);
-        }
         for (number, mark) in self.plans.marks.iter().enumerate() {
             let mut rows = RowSet::new(&codec::schema(&mark.table));
             for stored in candidates.iter().filter_map(|it| it.versions.get(&number)) {

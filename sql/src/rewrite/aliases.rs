@@ -18,7 +18,7 @@ use super::dialect::returns_sets;
 use super::output_names::beside;
 
 /// The items of a FROM clause.
-pub(super) fn factors(select: &Select) -> impl Iterator<Item = &TableFactor> {
+pub(crate) fn factors(select: &Select) -> impl Iterator<Item = &TableFactor> {
     select.from.iter().flat_map(|from| {
         std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
     })

@@ -19,6 +19,9 @@ pub(crate) mod tags;
 mod whole_rows;
 mod with_scope;
 
+pub(crate) use aliases::factors;
+pub(crate) use whole_rows::alias;
+
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;

@@ -208,7 +208,7 @@ fn qualify_wildcards(select: &mut Select) {
     }
 }
 
-pub(super) fn alias(factor: &TableFactor) -> Option<Ident> {
+pub(crate) fn alias(factor: &TableFactor) -> Option<Ident> {
     match factor {
         TableFactor::Table { alias: Some(alias), .. }
         | TableFactor::Derived { alias: Some(alias), .. } => Some(alias.name.clone()),

@@ -65,7 +65,10 @@ fn errors_have_postgresqls_codes() {
             ("select a + 2147483647 from t", "22003:"),
             ("select 9223372036854775807 + 1", "22003: bigint out of range"),
             ("select a from t where a = 'x'", "22P02: invalid input syntax"),
-            ("select * from (select * from t for update) x", "0A000: FOR UPDATE is not supported"),
+            (
+                "select (select a from t where a = x.a for update) from t x",
+                "0A000: FOR UPDATE is not supported",
+            ),
             ("select (select a from t union all select 2)", "21000: more than one row returned"),
             ("vacuum nope", "42P01: relation \"nope\" does not exist"),
             ("selec 1", "42601: syntax error at or near \"selec\""),

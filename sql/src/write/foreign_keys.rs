@@ -21,7 +21,8 @@ use datafusion::logical_expr::{Expr, col, lit};
 use futures::StreamExt;
 use meridian_sql_catalog::{ForeignKey, Subject, TableInfo};
 use meridian_sql_types::SqlError;
-use meridian_txn::RowLock;
+use meridian_truetime::Timestamp;
+use meridian_txn::{LockMode, LockedRow, RowLock};
 
 use super::changes::{Changes, Need};
 use super::referential_actions;
@@ -31,7 +32,8 @@ use crate::bind::Reference;
 use crate::error_mapping::QueryError;
 use crate::exec::rows::rows_of;
 use crate::exec::scan::ranges::MAX_BRANCHES;
-use crate::exec::scan::{ScanContext, TabletTable};
+use crate::exec::scan::{Modes, ScanContext, TabletTable, Under};
+use crate::query::row_versions;
 
 /// Runs the referential actions for a statement's changes, and checks all references.
 pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
@@ -49,16 +51,64 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
             }
         }
     }
+    if let Some(snapshot) = work.execution.snapshot {
+        let entries: Vec<_> = needs.iter().map(|need| need.0.as_ref()).zip(&keys).collect();
+        for same in entries.chunk_by(|(one, _), (other, _)| one.relation.id == other.relation.id) {
+            let keys = same.iter().map(|(_, key)| Vec::clone(key)).collect();
+            Box::pin(lock_indexed_rows(work, same[0].0, keys, snapshot.at)).await?;
+        }
+    }
     for (keys, needs) in keys.chunks(LOOKUPS).zip(needs.chunks(LOOKUPS)) {
         for ((key, need), found) in
-            keys.iter().zip(needs).zip(work.get(keys, RowLock::KeyShare).await?)
+            keys.iter().zip(needs).zip(lock_referenced(work, &needs[0].0.relation, keys).await?)
         {
-            if found.is_none() {
+            if !found {
                 require(work, changes, need, key).await?;
             }
         }
     }
     Ok(())
+}
+
+/// If a foreign key refers to entries of a unique index, locks their rows. The constraint needs only
+/// the entries, but programs expect FOR UPDATE on a row to keep new references out.
+async fn lock_indexed_rows(
+    work: &Work<'_>,
+    reference: &Reference,
+    keys: Vec<Vec<u8>>,
+    at: Timestamp,
+) -> Result<(), QueryError> {
+    if reference.relation.index.is_none() {
+        return Ok(());
+    }
+    let (parent, mut rows) = (work.table(&reference.parent)?, Vec::new());
+    for index in parent.indexes.iter().filter(|it| it.index.id == reference.relation.id) {
+        for entry in work.lock_rows(&index.index, &keys, at, LockMode::NONE).await?.iter().flatten()
+        {
+            rows.push(index.row_of((&parent.info, &parent.codec), (&entry.key, &entry.value))?);
+        }
+    }
+    work.lock_rows(&parent.info, &rows, at, RowLock::KeyShare.into()).await.map(drop)
+}
+
+/// Locks referenced keys, and returns which of them exist. Under REPEATABLE READ they must also be in
+/// the snapshot.
+async fn lock_referenced(
+    work: &Work<'_>,
+    relation: &TableInfo,
+    keys: &[Vec<u8>],
+) -> Result<Vec<bool>, QueryError> {
+    let Some(snapshot) = work.execution.snapshot.filter(|it| it.is_repeatable) else {
+        return Ok(work.get(keys, RowLock::KeyShare).await?.iter().map(Option::is_some).collect());
+    };
+    let under = Under::new(work.txn, Modes::default(), work.execution.wait);
+    let mut request = row_versions::request(relation, snapshot.at, RowLock::KeyShare.into());
+    request.returns_unchanged = false;
+    let found = Box::pin(row_versions::lock(&under, keys, request)).await?;
+    if found.iter().any(|row| matches!(row, LockedRow::Changed(_) | LockedRow::Deleted)) {
+        row_versions::refuse_change(work.txn.as_ref())?;
+    }
+    Ok(found.iter().map(|row| matches!(row, LockedRow::Unchanged(_))).collect())
 }
 
 /// Fails, or defers the check, if the statement leaves a row that refers to a missing key.
@@ -112,7 +162,7 @@ pub(super) async fn check_rows(
     work.table(child)?;
     for some in keys.keys().cloned().collect::<Vec<_>>().chunks(LOOKUPS) {
         if let Some(missing) =
-            work.get(some, RowLock::KeyShare).await?.iter().position(Option::is_none)
+            lock_referenced(work, &reference.relation, some).await?.iter().position(|found| !found)
         {
             return Err(not_present(&reference, &keys[&some[missing]]).into());
         }

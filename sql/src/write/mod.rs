@@ -1,8 +1,9 @@
 //! Runs [bound](crate::bind) writes: INSERT, UPDATE, DELETE and COPY FROM.
 //!
-//! A statement runs in the session's transaction, or in its own ([`run`](mod@run)). Its source reads
-//! under locks, with update locks on the target table. [`actions`] turns the source's rows into new
-//! rows, which a [`writer`] checks and hands to the transaction.
+//! A statement runs in the session's transaction, or in its own ([`run`](mod@run)). Its source
+//! reads under locks, with update locks on the target table, or locks single rows below
+//! SERIALIZABLE. [`actions`] turns the source's rows into new rows, which a [`writer`] checks and
+//! hands to the transaction.
 //!
 //! In a block, an insert checks at once that its key is new. An autocommit statement leaves that to
 //! the commit, which saves a round trip.
