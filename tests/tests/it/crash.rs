@@ -131,7 +131,7 @@ fn change_versions(folder: &std::path::Path, changed: &mut usize) {
             change_versions(&path, changed);
         } else if path.ends_with("format") {
             let text = std::fs::read_to_string(&path).expect("text");
-            let digits = text.chars().map(|c| if c.is_ascii_digit() { '9' } else { c });
+            let digits = text.chars().map(|c| if c.is_ascii_digit() { '1' } else { c });
             std::fs::write(&path, digits.collect::<String>()).expect("writable");
             *changed += 1;
         }

@@ -1,10 +1,9 @@
-//! The anomalies that SERIALIZABLE must prevent, each as a script of two or three sessions on a table of two
-//! rows, after Kleppmann's *Hermitage* (<https://github.com/ept/hermitage>).
+//! The anomalies that each isolation level prevents or permits, as scripts of two or three sessions on a
+//! table of two rows, after Kleppmann's *Hermitage* (<https://github.com/ept/hermitage>).
 //!
-//! The scripts show what each statement comes to, who has to wait, and who is aborted with which SQLSTATE.
-//! They are played at the real binary, each session at a node of its own; whether one waits is asked of
-//! `meridian.transactions`. `MERIDIAN_UPDATE=1` writes down what comes of them, to be read before it is
-//! committed.
+//! The scripts show each statement's result, and whether it waits. They run on the real binary, each
+//! session at a node of its own. Those of the weaker levels also pass on PostgreSQL (`.ci/oracle`).
+//! `MERIDIAN_UPDATE=1` records the results; read them before you commit them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,8 +17,7 @@ use tokio_postgres::Client;
 
 /// One of a script's sessions.
 struct Session {
-    /// Its node.
-    node: u16,
+    pid: i32,
     /// None while a statement is under way.
     idle: Option<Raw>,
     answer: Option<oneshot::Receiver<(Raw, String)>>,
@@ -32,6 +30,7 @@ struct Stage<'s> {
     /// Looks at who waits.
     observer: &'s Client,
     sessions: BTreeMap<String, Session>,
+    level: &'s str,
 }
 
 /// The columns of a row, as text.
@@ -77,7 +76,16 @@ impl Stage<'_> {
             // The node has to know the new table: it would say that the schema has changed.
             raw.message(b'Q', b"SELECT count(*) FROM test\0").await;
             raw.until(b'Z').await;
-            let session = Session { node, idle: Some(raw), answer: None, holds: false };
+            let set = format!(
+                "SET default_transaction_isolation = '{}'; SELECT pg_backend_pid()\0",
+                self.level
+            );
+            raw.message(b'Q', set.as_bytes()).await;
+            let pid = shown(&raw.until(b'Z').await)
+                .trim_start_matches("SELECT 1: ")
+                .parse()
+                .expect("a pid");
+            let session = Session { pid, idle: Some(raw), answer: None, holds: false };
             self.sessions.insert(name.to_owned(), session);
         }
         let session = self.sessions.get_mut(name).expect("it was opened");
@@ -93,20 +101,6 @@ impl Stage<'_> {
         });
     }
 
-    /// The nodes whose transactions wait, each for those of which others.
-    async fn waiting(&self) -> Vec<(u16, Vec<u16>)> {
-        let sql =
-            "SELECT gateway, waits_for FROM meridian.transactions WHERE waits_for IS NOT NULL";
-        let rows = self.observer.query(sql, &[]).await.expect("a view");
-        let number = |id: &str| id.split('-').next().and_then(|node| node.parse().ok());
-        let row = |row: &tokio_postgres::Row| {
-            let (gateway, others): (i64, String) = (row.get(0), row.get(1));
-            let others = others.trim_matches(['{', '}']).split(',').filter_map(number);
-            (u16::try_from(gateway).expect("a node"), others.collect())
-        };
-        rows.iter().map(row).collect()
-    }
-
     /// What a session's statement has come to; `None` if it has to wait for a transaction that goes on.
     async fn outcome(&mut self, name: &str) -> Option<String> {
         loop {
@@ -117,10 +111,17 @@ impl Stage<'_> {
                 session.answer = None;
                 return Some(shown);
             }
-            let node = session.node;
-            let goes_on = |other: &u16| self.sessions.values().any(|s| s.node == *other && s.holds);
-            let waiting = self.waiting().await;
-            if waiting.iter().any(|(who, others)| *who == node && others.iter().all(goes_on)) {
+            let sql = format!("SELECT pg_blocking_pids({})", session.pid);
+            let blockers: Vec<i32> = self.observer.query_one(&sql, &[]).await.expect("pids").get(0);
+            // A blocker that waits itself may be part of a deadlock, which is about to end.
+            // By default a younger one loses its locks once it has been idle for a while.
+            let is_idle = |pid: &i32| {
+                self.sessions.iter().any(|(other, it)| {
+                    let keeps_locks = self.level != "serializable" || other.as_str() < name;
+                    it.pid == *pid && it.holds && it.idle.is_some() && keeps_locks
+                })
+            };
+            if !blockers.is_empty() && blockers.iter().all(is_idle) {
                 return None;
             }
             real_time().sleep(Duration::from_millis(5)).await;
@@ -153,11 +154,11 @@ impl Stage<'_> {
 }
 
 /// Runs a script; the same with what has come of it.
-async fn run(server: &Server, observer: &Client, script: &str) -> String {
+async fn run(server: &Server, observer: &Client, script: &str, level: &str) -> String {
     let table = "DROP TABLE IF EXISTS test; CREATE TABLE test (id int PRIMARY KEY, value int);
                  INSERT INTO test VALUES (1, 10), (2, 20)";
     observer.batch_execute(table).await.expect("a table");
-    let mut stage = Stage { server, observer, sessions: BTreeMap::new() };
+    let mut stage = Stage { server, observer, sessions: BTreeMap::new(), level };
     let mut written = String::new();
     for line in script.lines().filter(|line| !line.starts_with(' ')) {
         written += line;
@@ -178,9 +179,7 @@ async fn run(server: &Server, observer: &Client, script: &str) -> String {
 }
 
 /// Plays the scripts of a folder.
-async fn scripts(folder: &str, protocol: &str) {
-    let options = ["--topology", "local", "--epsilon", "0ms", "--protocol", protocol];
-    let server = Server::start(&options).await;
+async fn scripts(server: &Server, folder: &str, level: &str) {
     let observer = server.connect(1).await;
     let mut scripts: Vec<_> = std::fs::read_dir(Path::new("tests/it/hermitage").join(folder))
         .expect("the folder is there")
@@ -191,7 +190,7 @@ async fn scripts(folder: &str, protocol: &str) {
     let mut wrong = Vec::new();
     for path in &scripts {
         let script = std::fs::read_to_string(path).expect("readable");
-        let written = run(&server, &observer, &script).await;
+        let written = run(server, &observer, &script, level).await;
         if update {
             std::fs::write(path, written).expect("writable");
         } else if written != script {
@@ -199,17 +198,34 @@ async fn scripts(folder: &str, protocol: &str) {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert_eq!(scripts.len(), 14, "all of the list");
+    assert!(scripts.len() >= 14, "all of the list");
+}
+
+async fn start(protocol: &str) -> Server {
+    Server::start(&["--topology", "local", "--epsilon", "0ms", "--protocol", protocol]).await
+}
+
+#[tokio::test]
+async fn weaker_levels_have_the_anomalies_of_postgresql() {
+    let server = Server::local_with(&["--isolation", "postgres"]).await;
+    scripts(&server, "read_committed", "read committed").await;
+    scripts(&server, "repeatable_read", "repeatable read").await;
 }
 
 #[tokio::test]
 async fn anomalies_are_prevented_by_locks() {
-    scripts("locks", "commit_wait").await;
+    scripts(&start("commit_wait").await, "locks", "serializable").await;
+}
+
+#[tokio::test]
+async fn anomalies_are_prevented_under_wound_wait() {
+    scripts(&Server::local_with(&["--lock-policy", "wound_wait"]).await, "locks", "serializable")
+        .await;
 }
 
 /// Nobody waits there: who comes second in the order has to begin anew.
 #[tokio::test]
 #[ignore = "long: .ci/full runs it"]
 async fn anomalies_are_prevented_by_order() {
-    scripts("order", "calvin").await;
+    scripts(&start("calvin").await, "order", "serializable").await;
 }

@@ -126,6 +126,13 @@ async fn statements_answer_the_same_under_calvin() {
     run_scripts(&Server::start(&options).await, |_| true).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
+async fn statements_answer_the_same_at_read_committed() {
+    run_scripts(&Server::local_with(&["--nodes", "1", "--isolation", "postgres"]).await, |_| true)
+        .await;
+}
+
 /// Runs the scripts whose positions in the sorted list are selected.
 async fn run_scripts(server: &Server, is_selected: fn(usize) -> bool) {
     let engine = if server.is_postgres() { "postgres" } else { "meridian" };

@@ -9,17 +9,19 @@
 //! | `2: SQL => 1 calvin 2` | the same, with another result under Calvin |
 //! | `2: SQL <= 64` | they take at most 64 ms |
 //! | `2& SQL` | the same in the background; the next line starts 2 s later |
+//! | `2^ SQL` | the same, but the next line starts at once |
 //! | `2* SQL` | the session repeats a statement until `wait`, and it never fails |
 //! | `wait`, `sleep 5`, `crash 3` | wait for all sessions; for 5 s; kill node 3 |
 //! | `only calvin` | the protocols of the case |
+//! | `option postgres`, `option wound_wait` | the isolation levels and the lock policy; both imply `only commit_wait` |
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::select;
 use futures::{FutureExt, StreamExt};
-use meridian_tests::virtual_cluster::start_with;
-use meridian_txn::CommitProtocol;
+use meridian_tests::virtual_cluster::start_with_concurrency;
+use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, LockPolicy};
 use tokio::sync::Mutex;
 
 use super::*;
@@ -55,7 +57,15 @@ async fn check(
 
 async fn run_case(world: World, case: &str, protocol: CommitProtocol) -> Vec<String> {
     let env: Env = world.node(u64::MAX);
-    let cluster = start_with(world, "us-eu-3", Duration::from_millis(4), protocol).await;
+    let mut options = ConcurrencyOptions::default();
+    if case.contains("option postgres") {
+        options.isolation = Isolation::Postgres;
+    }
+    if case.contains("option wound_wait") {
+        options.lock_policy = LockPolicy::WoundWait;
+    }
+    let cluster =
+        start_with_concurrency(world, "us-eu-3", Duration::from_millis(4), protocol, options).await;
     let (mut sessions, mut wrong) = (BTreeMap::new(), Vec::new());
     let (stops, mut running) = (AtomicBool::new(false), futures::stream::FuturesUnordered::new());
     for line in case.lines().filter(|it| !it.starts_with(['#', 'o'])).chain(["wait"]) {
@@ -116,7 +126,11 @@ fn run_file(name: &str) {
     let mut report = String::new();
     for case in std::fs::read_to_string(path).unwrap().split("\n\n") {
         let only = case.lines().find_map(|line| line.strip_prefix("only "));
-        for protocol in only.unwrap_or("commit_wait calvin").split(' ') {
+        for protocol in only
+            .or(case.contains("\noption ").then_some("commit_wait"))
+            .unwrap_or("commit_wait calvin")
+            .split(' ')
+        {
             let run = |world| run_case(world, case, CommitProtocol::named(protocol).unwrap());
             for line in World::run_virtual(1, CostModel::default(), run) {
                 report += &format!("\n{} ({protocol})\n  {line}", case.lines().next().unwrap());
@@ -124,6 +138,21 @@ fn run_file(name: &str) {
         }
     }
     assert!(report.is_empty(), "{report}");
+}
+
+#[test]
+fn deadlocks_are_broken_and_other_waits_are_not() {
+    run_file("deadlocks");
+}
+
+#[test]
+fn transactions_conflict_by_row_lock_mode_and_by_column() {
+    run_file("lock_modes");
+}
+
+#[test]
+fn weaker_levels_behave_as_in_postgresql() {
+    run_file("isolation");
 }
 
 #[test]

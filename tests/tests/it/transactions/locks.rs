@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use meridian_lab::Client;
 use meridian_server_harness::clients::SessionClient;
-use meridian_tests::virtual_cluster::session;
-use meridian_truetime::EnvironmentExt;
+use meridian_tests::virtual_cluster::{session, start_with};
+use meridian_truetime::{CostModel, EnvironmentExt, World};
+use meridian_txn::CommitProtocol;
 
 use super::{ACCOUNTS, TOTAL, accounts, code, number, ok, run};
 
@@ -19,7 +21,7 @@ fn locks_are_waited_for_and_refused_as_one_asks() {
         assert_eq!(number(&mut two, "SELECT balance FROM accounts WHERE id = 7").await, 100);
         let nowait = "SELECT * FROM accounts WHERE id = 7 FOR UPDATE NOWAIT";
         assert_eq!(code(&mut two, nowait).await, "55P03");
-        ok(&mut two, "SELECT * FROM accounts WHERE id = 7 FOR SHARE NOWAIT").await;
+        assert_eq!(code(&mut two, &nowait.replace("UPDATE", "SHARE")).await, "55P03");
         ok(&mut two, "SET lock_timeout = '700ms'").await;
         for sql in [
             "SELECT * FROM accounts WHERE id = 7 FOR UPDATE",
@@ -166,12 +168,9 @@ fn workers_skip_what_others_have_locked() {
         let plan: String = plan.into_iter().flatten().flatten().collect();
         assert!(plan.contains("Actual: rows=5") && plan.contains("tablets=2"), "{plan}");
         assert!(plan.contains("Lock Rows  Visited: tablets=2"), "{plan}");
-        for sql in [
-            "SELECT 1 FROM jobs a JOIN jobs b ON a.id = b.id FOR UPDATE OF a SKIP LOCKED",
-            "SELECT 1 FROM jobs WHERE id = (SELECT min(id) FROM jobs) FOR UPDATE SKIP LOCKED",
-        ] {
-            assert_eq!(code(&mut one, sql).await, "0A000", "{sql}");
-        }
+        let twice =
+            "SELECT a.id FROM jobs a JOIN jobs b USING (id) ORDER BY 1 FOR UPDATE OF a SKIP LOCKED";
+        assert_eq!(ids(&mut one, twice).await, ["2", "5"]);
     });
 }
 
@@ -209,8 +208,6 @@ fn a_joined_row_is_skipped_where_any_of_its_rows_is_locked() {
         ok(&mut three, "INSERT INTO queues VALUES ('c'); INSERT INTO jobs VALUES (6, 'c')").await;
         let next = next.replace('1', "2");
         assert_eq!(ids(&mut three, "JOIN", &next).await, ["5", "6"]);
-        let nullable = "SELECT 1 FROM jobs j LEFT JOIN queues q ON true FOR UPDATE SKIP LOCKED";
-        assert_eq!(code(&mut three, nullable).await, "0A000");
     });
 }
 
@@ -231,5 +228,28 @@ fn who_loses_a_conflict_is_as_old_as_before_when_it_comes_again() {
         assert_eq!(code(&mut third, "COMMIT").await, "40001");
         let left = number(&mut third, "SELECT sum(balance) FROM accounts WHERE id IN (4, 5)").await;
         assert_eq!(left, 6);
+    });
+}
+
+#[test]
+fn every_client_of_one_row_makes_progress_under_calvin() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = start_with(world, "us-eu-3", Duration::ZERO, CommitProtocol::Calvin).await;
+        ok(&mut session(&cluster, 1), "CREATE TABLE hot AS SELECT 0 AS n").await;
+        let total = std::cell::Cell::new(0);
+        let client = async |node| {
+            let (mut client, mut commits) = (session(&cluster, node), 0);
+            while total.get() < 40 {
+                ok(&mut client, "BEGIN; UPDATE hot SET n = n + 1").await;
+                let committed = u64::from(client.execute("COMMIT").await.is_ok());
+                commits += committed;
+                total.set(total.get() + committed);
+            }
+            commits
+        };
+        let commits = futures::future::join_all([1, 1, 2, 3].map(client)).await;
+        assert!(commits.iter().all(|count| *count >= 3), "{commits:?}");
+        assert_eq!(number(&mut session(&cluster, 2), "SELECT n FROM hot").await, total.get());
+        cluster.shutdown().await;
     });
 }
