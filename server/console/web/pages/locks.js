@@ -41,7 +41,7 @@ export const locksPage = (app) => {
   const summary =
     app.about.protocol === "calvin"
       ? "Under Calvin, sessions take no locks and never wait for each other. A conflict makes the later commit fail instead."
-      : `A younger transaction waits for an older one's lock; an older one aborts the younger (wound-wait).${app.about.is_demo ? " The workload transfers, on the Load page, has such conflicts." : ""}`;
+      : `A transaction waits for a lock that another one holds. In a deadlock, the youngest is aborted.${app.about.is_demo ? " The workload transfers, on the Load page, has such conflicts." : ""}`;
   return {
     routes: ["locks"],
     element: page(
