@@ -232,10 +232,15 @@ fn named<'q>(factor: &'q ast::TableFactor, tables: &mut Vec<(String, &'q ast::Ob
         }
         ast::TableFactor::Derived { subquery, alias, .. } => {
             let mut inner = Vec::new();
-            if let ast::SetExpr::Select(select) = subquery.body.as_ref() {
-                for from in &select.from {
-                    named(&from.relation, &mut inner);
-                    from.joins.iter().for_each(|join| named(&join.relation, &mut inner));
+            let mut bodies = vec![&subquery.body];
+            while let Some(body) = bodies.pop() {
+                match body.as_ref() {
+                    ast::SetExpr::Select(select) => {
+                        factors(select).for_each(|it| named(it, &mut inner));
+                    }
+                    ast::SetExpr::Query(query) => bodies.push(&query.body),
+                    ast::SetExpr::SetOperation { left, right, .. } => bodies.extend([left, right]),
+                    _ => {}
                 }
             }
             let alias = alias.as_ref().map(|alias| fold(&alias.name)).unwrap_or_default();

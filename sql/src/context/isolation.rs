@@ -102,6 +102,10 @@ impl StatementContext {
         block.map_or(at, |block| block.snapshot.get_or_init(first).reading.at())
     }
 
+    pub(super) fn transaction_snapshot(&self) -> Option<Timestamp> {
+        Some(self.block.as_ref()?.snapshot.get()?.reading.at())
+    }
+
     /// Fails if the transaction uses a definition that has changed since its snapshot. The rows of the
     /// snapshot might lack an index or violate a constraint that its plans rely on.
     pub(super) fn check_definitions_at_snapshot(&self) -> Result<(), SqlError> {

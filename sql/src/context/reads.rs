@@ -40,7 +40,11 @@ impl StatementContext {
         // A migration often fills a column that it has added.
         let altered =
             self.catalog_changes().new_versions().filter_map(|(id, _, fenced)| fenced.map(|_| id));
-        if self.reserves_tables { Reserves::All } else { Reserves::Only(altered.collect()) }
+        if self.reserves_tables {
+            Reserves::All(self.transaction_snapshot().filter(|_| self.reads_under_locks))
+        } else {
+            Reserves::Only(altered.collect())
+        }
     }
 
     /// Some columns of a table's rows in a range, of the first ones if there is a limit.

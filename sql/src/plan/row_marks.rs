@@ -152,6 +152,11 @@ impl Marker {
             (LogicalPlan::Limit(_), Place::Locked((_, IfLocked::Skip))) => {
                 unsupported("SKIP LOCKED outside of a subquery with LIMIT is not supported")
             }
+            (LogicalPlan::Limit(limit), Place::Locked(_))
+                if limit.skip.is_some() && repeats_rows(plan) =>
+            {
+                unsupported("row locks on a subquery with a join and OFFSET are not supported")
+            }
             (LogicalPlan::Limit(limit), _) if self.input == Input::Supplied => {
                 self.visit(&limit.input, place)
             }

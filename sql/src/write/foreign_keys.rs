@@ -22,7 +22,7 @@ use futures::StreamExt;
 use meridian_sql_catalog::{ForeignKey, Subject, TableInfo};
 use meridian_sql_types::SqlError;
 use meridian_truetime::Timestamp;
-use meridian_txn::{LockMode, LockedRow, RowLock};
+use meridian_txn::{LockedRow, RowLock};
 
 use super::changes::{Changes, Need};
 use super::referential_actions;
@@ -81,14 +81,11 @@ async fn lock_indexed_rows(
     if reference.relation.index.is_none() {
         return Ok(());
     }
-    let (parent, mut rows) = (work.table(&reference.parent)?, Vec::new());
+    let parent = work.table(&reference.parent)?;
     for index in parent.indexes.iter().filter(|it| it.index.id == reference.relation.id) {
-        for entry in work.lock_rows(&index.index, &keys, at, LockMode::NONE).await?.iter().flatten()
-        {
-            rows.push(index.row_of((&parent.info, &parent.codec), (&entry.key, &entry.value))?);
-        }
+        work.lock_rows_of((&parent, index), &keys, at, RowLock::KeyShare).await?;
     }
-    work.lock_rows(&parent.info, &rows, at, RowLock::KeyShare.into()).await.map(drop)
+    Ok(())
 }
 
 /// Locks referenced keys, and returns which of them exist. Under REPEATABLE READ they must also be in

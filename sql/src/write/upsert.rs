@@ -10,7 +10,7 @@ use datafusion::common::ScalarValue;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::index_entries::Entries;
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::{LockMode, Mode};
+use meridian_txn::{LockMode, Mode, RowLock};
 
 use super::actions::ChangeGuard;
 use super::work::{LOOKUPS, Work};
@@ -124,6 +124,17 @@ impl<'u> Upsert<'u> {
             for (place, row) in self.pending.iter().enumerate() {
                 keys.extend(key_in(table, arbiter, row)?.inspect(|_| places.push(place)));
             }
+            // Other writers lock a row before its entries, so the opposite order could deadlock.
+            let snapshot = work.execution.snapshot.filter(|_| self.clause.update.is_some());
+            if let Some((index, snapshot)) = index_of(table, arbiter).zip(snapshot) {
+                Box::pin(work.lock_rows_of(
+                    (table, index),
+                    &keys,
+                    snapshot.at,
+                    RowLock::NoKeyUpdate,
+                ))
+                .await?;
+            }
             let relation = index_of(table, arbiter).map_or(&table.info, |it| &it.index);
             let found = self.existing(work, relation, &keys).await?;
             for ((place, key), found) in places.into_iter().zip(keys).zip(found) {
@@ -157,7 +168,7 @@ impl<'u> Upsert<'u> {
         Ok((conflicts, stored))
     }
 
-    /// Locks keys, and returns their rows. DO NOTHING leaves the rows of its snapshot unlocked.
+    /// Locks keys, and returns their rows. Below SERIALIZABLE, DO NOTHING leaves existing rows unlocked.
     async fn existing(
         &self,
         work: &Work<'_>,
@@ -165,15 +176,22 @@ impl<'u> Upsert<'u> {
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<meridian_txn::Row>>, QueryError> {
         let mut found = match work.execution.snapshot.filter(|_| self.clause.update.is_none()) {
-            Some(snapshot) => work.lock_rows(relation, keys, snapshot.at, LockMode::NONE).await?,
+            Some(snapshot) => {
+                let at = if snapshot.is_repeatable {
+                    work.execution.present().await?.max(snapshot.at)
+                } else {
+                    snapshot.at
+                };
+                work.lock_rows(relation, keys, at, LockMode::NONE).await?
+            }
             None => vec![None; keys.len()],
         };
         let open = keys.iter().cloned().zip(&mut found).filter(|(_, row)| row.is_none());
         let (keys, open): (Vec<_>, Vec<_>) = open.unzip();
         for (row, newest) in open.into_iter().zip(work.get(&keys, Mode::Update).await?) {
-            newest.iter().try_for_each(|row| work.check_visible(row))?;
             *row = newest;
         }
+        found.iter().flatten().try_for_each(|row| work.check_visible(row))?;
         Ok(found)
     }
 }

@@ -8,6 +8,7 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
 use meridian_sql_catalog::TableInfo;
+use meridian_sql_catalog::index_entries::Entries;
 use meridian_sql_types::SqlError;
 use meridian_truetime::Timestamp;
 use meridian_txn::{LockMode, LockedRow, RowLock};
@@ -183,6 +184,22 @@ impl<'w> Work<'w> {
             _ => None,
         };
         Ok(found.into_iter().map(current).collect())
+    }
+
+    /// Locks the rows that have these entries in an index at `at`, but not the entries.
+    pub(super) async fn lock_rows_of(
+        &self,
+        (table, index): (&BoundTable, &Entries),
+        keys: &[Vec<u8>],
+        at: Timestamp,
+        mode: RowLock,
+    ) -> Result<(), QueryError> {
+        let mut rows = Vec::new();
+        for entry in self.lock_rows(&index.index, keys, at, LockMode::NONE).await?.iter().flatten()
+        {
+            rows.push(index.row_of((&table.info, &table.codec), (&entry.key, &entry.value))?);
+        }
+        self.lock_rows(&table.info, &rows, at, mode.into()).await.map(drop)
     }
 
     /// Under REPEATABLE READ, fails if another transaction has written a row since the snapshot.

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
-use meridian_sql_catalog::TableInfo;
+use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::{Mode, Mutation, RowLock};
+use meridian_truetime::Timestamp;
+use meridian_txn::{LockMode, Mode, Mutation, RowLock};
 
 use super::changes::Changes;
 use super::violations::{duplicate, failing_row, reads_too_much, too_large};
@@ -23,6 +24,7 @@ use crate::exec::rows::{Output, RowSet};
 use crate::exec::scan::Under;
 use crate::expr::{Request, Row};
 use crate::plan::supplied::{Supplies, WRITTEN};
+use crate::query::row_versions;
 use crate::tablets::Transaction;
 
 /// Writes the rows of one INSERT, UPDATE, DELETE or COPY.
@@ -268,6 +270,29 @@ async fn check_new(work: &Work<'_>, changes: &Changes) -> Result<(), QueryError>
         if let Some(row) = work.get(keys, Mode::Update).await?.into_iter().flatten().next() {
             return Err(duplicate(&work.scope.snapshot, &row.key).into());
         }
+    }
+    match work.execution.snapshot.filter(|it| it.is_repeatable) {
+        Some(snapshot) => Box::pin(check_new_at(work, added, snapshot.at)).await,
+        None => Ok(()),
+    }
+}
+
+/// Fails if the transaction takes a key that another one has freed since its snapshot. Its write would
+/// hide either a row of the snapshot or that row's index entry, but not both.
+async fn check_new_at(
+    work: &Work<'_>,
+    mut keys: Vec<Vec<u8>>,
+    at: Timestamp,
+) -> Result<(), QueryError> {
+    let catalog = &work.scope.snapshot;
+    keys.retain(|key| {
+        codec::table_of(catalog, key)
+            .is_some_and(|it| it.index.is_some() || catalog.indexes_of(it.id).next().is_some())
+    });
+    if let Some(relation) = keys.first().and_then(|key| codec::table_of(catalog, key))
+        && work.lock_rows(relation, &keys, at, LockMode::NONE).await?.iter().any(Option::is_some)
+    {
+        row_versions::refuse_change(work.txn.as_ref())?;
     }
     Ok(())
 }

@@ -141,14 +141,16 @@ pub(crate) struct ScanContext {
 /// The tables that are [reserved](Transaction::reserve) before they are scanned.
 #[derive(Clone, Debug)]
 pub(crate) enum Reserves {
-    All,
+    /// With the snapshot of a REPEATABLE READ transaction, they must be unchanged since. A schema change
+    /// checks and indexes the newest rows, but later statements read that snapshot.
+    All(Option<Timestamp>),
     Only(Vec<u64>),
 }
 
 impl Reserves {
     pub(super) fn contains(&self, table: u64) -> bool {
         match self {
-            Self::All => true,
+            Self::All(_) => true,
             Self::Only(tables) => tables.contains(&table),
         }
     }

@@ -42,7 +42,7 @@ use meridian_truetime::{Timestamp, mutants};
 use meridian_txn::{Columns, LockMode, ReadAt, TabletDescriptor, TxnError, Wait};
 
 use super::access_path::{Path, Paths, Ways};
-use super::context::{Reads, ScanContext, Under};
+use super::context::{Reads, Reserves, ScanContext, Under};
 use super::dynamic_filter::Joined;
 use super::extremes::{Extremes, Probes};
 use super::index_scan;
@@ -416,6 +416,12 @@ impl Opening {
             {
                 let reserved = under.txn.reserve(&whole_table(&self.scan.table)).await;
                 reserved.map_err(|error| external(ReadError::Txn(error)))?;
+                if let (Reserves::All(Some(at)), Some(txn)) =
+                    (&self.statement.reserves, under.txn.in_cluster())
+                {
+                    let locked = Box::pin(txn.lock_unchanged(part.ranges.clone(), *at)).await;
+                    locked.map_err(|error| external(ReadError::Txn(error)))?;
+                }
             }
             let mut waiting = VecDeque::from([part]);
             let mut opened: Vec<Batches> = Vec::new();

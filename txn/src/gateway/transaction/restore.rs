@@ -6,9 +6,12 @@
 
 use std::sync::Arc;
 
+use meridian_storage::KeyRange;
+use meridian_truetime::Timestamp;
+
 use super::Transaction;
-use super::state::{Restorable, State};
-use crate::api::{ConflictCause, Result, TxnError};
+use super::state::{GrantedLocks, Restorable, State};
+use crate::api::{ConflictCause, LockSavepoint, Mode, Result, TxnError};
 use crate::sync::lock;
 
 /// How often one request or one commit is repeated after a loss.
@@ -27,6 +30,25 @@ impl Transaction {
         if let Some(restorable) = &mut self.state().restorable {
             restorable.is_disabled = true;
         }
+    }
+
+    /// Takes read locks on ranges that must not have changed after `at`.
+    ///
+    /// # Errors
+    /// As for [`Self::get`]. Also fails with a conflict if one has changed.
+    pub async fn lock_unchanged(&self, ranges: Vec<KeyRange>, at: Timestamp) -> Result<()> {
+        let locks = GrantedLocks {
+            ranges,
+            mode: Mode::Shared.into(),
+            savepoint: LockSavepoint::default(),
+            at,
+        };
+        self.concurrency().relock(self, vec![locks]).await.map_err(|error| match error {
+            TxnError::Moved { .. } | TxnError::NoSuchTablet { .. } => {
+                self.conflict(ConflictCause::LostLocks)
+            }
+            other => other,
+        })
     }
 
     /// Takes all locks again if a loss was noticed.

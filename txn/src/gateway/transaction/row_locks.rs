@@ -57,6 +57,14 @@ impl Transaction {
         loop {
             match (found.0, &found.1[..]) {
                 (LockedRow::Unchanged(row) | LockedRow::Changed(row), []) => {
+                    // If it has replaced a deleted row of the snapshot, the statement may meet it twice.
+                    let key = std::slice::from_ref(&row.key);
+                    let (earlier, moves) = self.lock_first(key, first, wait).await?.remove(0);
+                    if earlier != LockedRow::Absent
+                        && moves.iter().all(|(_, at)| *at <= first.snapshot)
+                    {
+                        return Err(self.conflict(ConflictCause::WriteConflict));
+                    }
                     return Ok(LockedRow::Changed(row));
                 }
                 (LockedRow::Absent | LockedRow::Deleted, []) => return Ok(LockedRow::Deleted),
