@@ -97,6 +97,10 @@ pub(super) struct Restorable {
 }
 
 impl State {
+    pub(crate) fn has_lost_locks(&self) -> bool {
+        self.restorable.as_ref().is_some_and(|it| it.losses > 0)
+    }
+
     pub(super) fn is_restorable(&self) -> bool {
         self.restorable.as_ref().is_some_and(|it| !it.is_disabled)
     }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
@@ -15,11 +16,13 @@ use super::rpc::release_locks;
 use super::staged::gateway::TabletWrites;
 use super::two_phase::messages::Part;
 use super::{one_entry, one_phase, read_only, staged, two_phase};
-use crate::api::{CatalogAccess, CommitPath, Committed, OwnWrites, Result, TxnError};
+use crate::api::{CatalogAccess, CommitPath, Committed, Mode, OwnWrites, Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
+use crate::gateway::transaction::locking::ask_until_granted;
+use crate::gateway::transaction::state::Wait;
 use crate::spanner::catalog::commit::secure_catalog;
 use crate::spanner::catalog::extension::commit_in_windows;
 use crate::spanner::catalog::holder::Pin;
@@ -40,6 +43,9 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
     let mut participants = BTreeSet::new();
     let attempt = async {
         let mut writes = staged::gateway::divide_and_stage(txn, writes).await?;
+        if must_lock_first(txn, &writes) {
+            Box::pin(lock_writes(txn, &writes)).await?;
+        }
         let (max_timestamp, pin) = secure_leases(txn, &mut writes).await?;
         txn.state().report.participants = writes.len();
         participants.extend(writes.keys().copied());
@@ -61,6 +67,32 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
         outcome => outcome,
     }
+}
+
+/// Whether a commit takes its write locks in a round of their own. A prepare request waits for them
+/// until the commit expires, which suits neither a lock timeout nor an attempt that follows such a wait.
+fn must_lock_first(txn: &Transaction, writes: &BTreeMap<TabletId, TabletWrites>) -> bool {
+    let is_wanted = {
+        let state = txn.state();
+        state.wait != Wait::Forever || state.has_lost_locks()
+    };
+    // A schema change takes its locks in an order of its own.
+    is_wanted
+        && txn.catalog_dependency().is_none_or(|it| it.1 == CatalogAccess::Read)
+        && (writes.len() > 1 || txn.held.granted().keys().any(|it| !writes.contains_key(it)))
+}
+
+async fn lock_writes(txn: &Transaction, writes: &BTreeMap<TabletId, TabletWrites>) -> Result<()> {
+    let wait = txn.state().wait;
+    let mut requests = Vec::new();
+    for (&tablet, (mutations, _)) in writes.iter().filter(|(_, it)| !it.0.is_empty()) {
+        requests.push(async move {
+            let locking = txn.enlist(tablet, Mode::Exclusive, wait);
+            let request = |lock| Request::LockWrites { tablet, lock, mutations: mutations.clone() };
+            ask_until_granted::<(), _, _>(txn, &locking, request).await
+        });
+    }
+    try_join_all(requests).await.map(drop)
 }
 
 /// Chooses the commit path. [`CommitPath::OneEntry`] only allows the participants to skip their
