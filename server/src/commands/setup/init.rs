@@ -13,7 +13,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::files::NewFiles;
 use super::{NewNode, SetupError, certificates, host, now, region, shell_word};
-use crate::cli::ConcurrencyArgs;
+use crate::concurrency_args::ConcurrencyArgs;
 
 /// The options of `meridian init`.
 #[derive(Clone, Debug, Args)]
