@@ -99,11 +99,9 @@ pub(crate) async fn snapshot(
         ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
         ReadAt::Unconfirmed => Timestamp::MIN,
     };
-    // Refuse a timestamp that is too far in the future, with a margin for clock uncertainty. A
-    // strong read gets a wider margin: its start time `began` comes from the gateway's clock, which
-    // may be more uncertain than this node assumes.
-    let margin = if is_exact { context.uncertainty.margin() } else { 4 * MAX_EPSILON };
-    if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
+    // Refuse a timestamp that is too far in the future. It may come from the gateway's clock, whose
+    // uncertainty may have risen before this node has heard of it.
+    if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + 4 * MAX_EPSILON) {
         return Err(TxnError::in_the_future());
     }
     let at = choose_read_timestamp(&leader, wanted, ranges).await?;
