@@ -85,9 +85,12 @@ impl<'u> Upsert<'u> {
                     writer.insert(row).await?;
                 }
                 (Some(key), Some((assignments, condition))) => {
-                    let value = stored
-                        .get(&key)
-                        .ok_or_else(|| SqlError::corrupted("an index entry without its row"))?;
+                    let Some(value) = stored.get(&key) else {
+                        // The row may have been deleted after the lock on its entry was lost.
+                        work.txn.in_cluster().inspect(|txn| txn.rely_on_locks());
+                        work.txn.check_locks().await?;
+                        return Err(SqlError::corrupted("an index entry without its row").into());
+                    };
                     let mut new = table.codec.decode_scalars(&key, value)?;
                     let both = [new.clone(), row].concat();
                     let mut guard =

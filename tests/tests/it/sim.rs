@@ -81,6 +81,15 @@ async fn each_level_and_lock_policy_keeps_its_promise() {
     }
 }
 
+/// In one seed an upsert loses the lock on an index entry. In the other, ε rises just before a snapshot.
+#[tokio::test]
+#[ignore = "long: .ci/full runs it"]
+async fn faults_cause_only_retryable_errors_at_read_committed() {
+    for number in ["150", "153"] {
+        seed(&["--seed", number, "--level=read-committed"]).await;
+    }
+}
+
 /// `.ci/full checkers` runs it on PostgreSQL, which validates the checkers and the workloads.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full runs it"]
