@@ -48,7 +48,7 @@ pub struct AdvisoryClaim {
 }
 
 impl Node {
-    /// Who waits for whom at this node. Unlike [`Node::locks`], this is never truncated.
+    /// The lock waits at this node. Unlike [`Node::locks`], this is never truncated.
     #[must_use]
     pub fn lock_activity(&self) -> LockActivity {
         let (now, moment) = (self.clock().now().middle(), self.env().moment());
