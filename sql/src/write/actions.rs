@@ -80,16 +80,20 @@ impl ChangeGuard {
         if self.found.as_mut().is_some_and(|found| !found.insert(key.to_vec())) {
             return Ok(false);
         }
-        match &self.seen {
-            Some(_) if work.staged().rows.contains(key) => Ok(false),
-            Some(seen) if seen.get(key) != work.txn.own_writes().get(key) => {
-                let message = format!(
-                    "tuple to be {verb} was already modified by an operation triggered by the current command"
-                );
-                Err(SqlError::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message))
-            }
-            _ => Ok(true),
+        let Some(seen) = &self.seen else { return Ok(true) };
+        let (staged, current) = (work.staged(), || work.txn.own_writes().get(key));
+        let is_written = staged.rows.contains(key);
+        let is_modified = match staged.values.get(key) {
+            Some(written) => current().as_ref() != Ok(written),
+            None => !is_written && seen.get(key) != current(),
+        };
+        if is_modified {
+            let message = format!(
+                "tuple to be {verb} was already modified by an operation triggered by the current command"
+            );
+            return Err(SqlError::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message));
         }
+        Ok(!is_written)
     }
 }
 

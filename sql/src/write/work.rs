@@ -1,6 +1,6 @@
 //! What the parts of one write statement share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::arrow::array::AsArray;
@@ -11,7 +11,7 @@ use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::index_entries::Entries;
 use meridian_sql_types::SqlError;
 use meridian_truetime::Timestamp;
-use meridian_txn::{LockMode, LockedRow, RowLock};
+use meridian_txn::{LockMode, LockedRow, Mutation, RowLock};
 
 use super::changes::Changes;
 use super::copy_from::CopiedRows;
@@ -59,6 +59,8 @@ pub(super) struct Work<'w> {
 pub(super) struct Staged {
     /// The keys of the rows that were inserted, updated or deleted.
     pub(super) rows: BTreeSet<Vec<u8>>,
+    /// What was written to those rows, if a function could change them afterwards.
+    pub(super) values: BTreeMap<Vec<u8>, Option<Mutation>>,
     /// What foreign keys and deferrable constraints require at the end of the statement.
     pub(super) unchecked: Option<Changes>,
 }

@@ -170,7 +170,16 @@ impl<'w> TableWriter<'w> {
             staged.rows.extend(changes.row_keys().cloned());
             staged.unchecked.get_or_insert_with(|| work.changes()).take_unchecked(&mut changes);
         }
+        let watched: Vec<_> = changes
+            .row_keys()
+            .take_while(|_| work.is_staged && work.is_row_by_row)
+            .cloned()
+            .collect();
         apply(work, changes).await?;
+        for key in watched {
+            let value = work.txn.own_writes().get(&key)?;
+            work.staged().values.insert(key, value);
+        }
         // The user functions of RETURNING run before the next row is written.
         let has_calls =
             write.returning.iter().flat_map(|it| &it.routines).any(|it| it.is_function());
