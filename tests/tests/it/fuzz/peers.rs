@@ -22,14 +22,15 @@ use meridian_txn::CommitProtocol;
 
 use super::Random;
 
-const SQL_SERVICES: [ServiceName; 2] = ["sql", "statement"];
+const SQL_SERVICES: [ServiceName; 3] = ["sql", "statement", "activity"];
 const OTHER_SERVICES: [ServiceName; 8] =
     ["raft", "liveness", "tablet", "spanner", "sequencer", "safe time", "uncertainty", "calvin"];
 /// The requests that each service gets.
 const REQUESTS: usize = 1_500;
 const PATIENCE: Duration = Duration::from_millis(500);
 
-const WORKLOAD: [&str; 8] = [
+const WORKLOAD: [&str; 9] = [
+    "SELECT count(*) FROM pg_locks",
     "INSERT INTO t SELECT max(k) + 1, 'new', 0 FROM t",
     "UPDATE t SET n = n + 1 WHERE k = 1",
     "UPDATE t SET v = upper(v) WHERE k < 8 RETURNING n",
