@@ -68,16 +68,18 @@ pub use api::{
     CommitProtocol, CommitReport, Computed, ConcurrencyOptions, ConflictCause, Isolation,
     LeasedRead, Lock, LockEpoch, LockMode, LockPolicy, LockSavepoint, LockedRow, Member, Mode,
     Mutation, OnePhaseTxn, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, RowLock,
-    RowLockRequest, SOON, Savepoint, ScanRequest, ScanResult, TabletLock, TabletRead, TabletStatus,
-    TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer, WriteRequest, changes_within, row_of,
+    RowLockRequest, SOON, Savepoint, ScanRequest, ScanResult, TableMode, TabletLock, TabletRead,
+    TabletStatus, TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer, WriteRequest, changes_within,
+    row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;
 pub use gateway::Node;
-pub use gateway::activity::{AdvisoryClaim, LockActivity, TransactionWait};
+pub use gateway::activity::{AdvisoryClaim, LockActivity, TableClaim, TransactionWait};
 pub use gateway::client_session::{Busy, ClientSession};
 pub use gateway::comparison::{ReplicaCheck, Verdict};
 pub use gateway::roster::Policy;
+pub use gateway::table_locks::TableLocks;
 pub use gateway::transaction::Transaction;
 pub use gateway::transaction::locking::Locking;
 pub use gateway::transaction::state::{ReadRanges, Visits, Wait};

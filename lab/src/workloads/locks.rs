@@ -1,4 +1,4 @@
-//! Transactions that take row locks of every mode and advisory locks in random order, so they deadlock.
+//! Transactions that take row, table and advisory locks in random order, so they deadlock.
 //!
 //! A row that is locked FOR SHARE or more strongly must keep its value until the commit, also after
 //! `ROLLBACK TO` has released later locks. No increment may be lost. At READ COMMITTED, a transaction's
@@ -17,6 +17,8 @@ use crate::histories::Operation;
 
 /// The weakest first.
 const MODES: [&str; 4] = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"];
+/// Those that exclude writers.
+const TABLE_MODES: [&str; 4] = ["SHARE", "SHARE ROW EXCLUSIVE", "EXCLUSIVE", "ACCESS EXCLUSIVE"];
 /// The first key of the advisory locks, which keeps them apart from an application's.
 const ADVISORY_CLASS: u32 = 0x6c6f_636b;
 const LOCK_NOT_AVAILABLE: &str = "55P03";
@@ -55,6 +57,12 @@ impl Locks {
         for _ in 0..2 + below(environment, 2) {
             let row = below(environment, self.rows);
             match below(environment, if self.uses_advisory { 9 } else { 6 }) {
+                0 if below(environment, 4) == 0 => {
+                    let mode = one_of(environment, &TABLE_MODES);
+                    client.execute(&format!("LOCK TABLE lab_locks IN {mode} MODE")).await?;
+                    let sql = format!("SELECT v FROM lab_locks WHERE k = {row}");
+                    held.entry(row).or_insert(query_number(client, &sql).await?);
+                }
                 0 | 1 => {
                     let mode = one_of(environment, &MODES);
                     let sql = format!("SELECT v FROM lab_locks WHERE k = {row} FOR {mode}");

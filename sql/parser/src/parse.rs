@@ -47,6 +47,7 @@ pub fn parse_one(sql: &str) -> Result<Statement, SqlError> {
         before: None,
         kind: Kind::Empty,
         steps: Vec::new(),
+        lock_mode: None,
         as_of: None,
         fingerprint: None,
     }))
@@ -148,9 +149,12 @@ fn parse_piece(
     lock_clause::normalize(&mut read);
     let excludes_rows = frame_exclusion::record(&mut read);
     let clauses = overriding::take(&mut read);
-    let (mut kind, steps) = with_parser(read, |parser| {
+    let (mut kind, steps, lock_mode) = with_parser(read, |parser| {
         let steps = alter_table::steps(parser).map_err(|e| located(&e))?;
-        let kind = if steps.is_empty() {
+        let (lock, lock_mode) = definition::lock(parser).map_err(|e| located(&e))?.unzip();
+        let kind = if let Some(lock) = lock {
+            Kind::Definition(Arc::new(lock))
+        } else if steps.is_empty() {
             parse_kind(parser).map_err(|e| located(&e))?
         } else {
             alter_table::kind()
@@ -162,7 +166,7 @@ fn parse_piece(
             let error = || SqlError::syntax(message).position(position);
             return Err(unread(tokens).unwrap_or_else(error));
         }
-        Ok((kind, steps))
+        Ok((kind, steps, lock_mode))
     })?;
     for step in &steps {
         if let Kind::Sql(statement) = step {
@@ -190,7 +194,7 @@ fn parse_piece(
     }
     let before = Some(offsets.character(sql, first.span.start) - 1);
     let fingerprint = Some(normalize::fingerprint(tokens));
-    Ok(Some(Statement { sql: Arc::from(text), before, kind, steps, as_of, fingerprint }))
+    Ok(Some(Statement { sql: Arc::from(text), before, kind, steps, lock_mode, as_of, fingerprint }))
 }
 
 fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {

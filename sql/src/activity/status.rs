@@ -70,6 +70,7 @@ pub(crate) enum WaitEvent {
     Sleep,
     Transaction,
     Advisory,
+    Relation,
 }
 
 impl WaitEvent {
@@ -79,6 +80,7 @@ impl WaitEvent {
             Self::ClientRead => ("Client", "ClientRead"),
             Self::Sleep => ("Timeout", "PgSleep"),
             Self::Transaction => ("Lock", "transactionid"),
+            Self::Relation => ("Lock", "relation"),
             Self::Advisory => ("Lock", "advisory"),
         }
     }

@@ -38,6 +38,7 @@ impl Survey {
             survey.activity.requests.extend(activity.requests);
             survey.activity.waits.extend(activity.waits);
             survey.activity.advisory.extend(activity.advisory);
+            survey.activity.tables.extend(activity.tables);
         }
         survey.activity.processes.retain(|_, process| *process != pid::NONE);
         for wait in &mut survey.activity.waits {
@@ -49,7 +50,7 @@ impl Survey {
 
     /// Gives each wait for a lock to the session that it delays.
     fn attribute_waits(&mut self) {
-        let LockActivity { processes, waits, advisory, .. } = &self.activity;
+        let LockActivity { processes, waits, advisory, tables, .. } = &self.activity;
         let process = |txn: TxnId| processes.get(&txn).copied().unwrap_or(pid::NONE);
         let mut add = |waiter: i32, event, blockers: Vec<i32>| {
             // A request can outlast its canceled statement for a moment.
@@ -62,6 +63,9 @@ impl Survey {
         };
         for wait in waits {
             add(process(wait.waiter), WaitEvent::Transaction, vec![process(wait.blocker)]);
+        }
+        for claim in tables.iter().filter(|it| !it.blockers.is_empty()) {
+            add(claim.process, WaitEvent::Relation, claim.blockers.clone());
         }
         let (held, awaited): (Vec<&AdvisoryClaim>, _) =
             advisory.iter().partition(|claim| claim.waits_since.is_none());

@@ -3,6 +3,7 @@
 //! If the types of some parameters are unknown, a first pass over the same code infers them, and its
 //! result is discarded.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use meridian_sql_catalog::{ColumnInfo, TableInfo, codec};
 use meridian_sql_parser::build;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_types::{PgType, SqlError, SqlState};
+use meridian_txn::TableMode;
 
 use super::defaults::default_of;
 use super::locking::Locking;
@@ -66,7 +68,12 @@ impl<'b> Binder<'b> {
     ) -> Result<Bound, SqlError> {
         let began = scope.resources.tablets.env().moment();
         scope.resources.counts().bindings += 1;
-        let parts = self.parts(scope, statement)?;
+        let mut scope = Cow::Borrowed(scope);
+        if scope.resources.has_weak_isolation() {
+            scope.to_mut().used = Some(Arc::default());
+        }
+        let parts = self.parts(&scope, statement)?;
+        self.effects.locks.extend(scope.used.iter().flat_map(|it| it.take()));
         let main = parts.iter().position(|part| part.slot.is_none()).unwrap_or_default();
         scope.spent_since(began);
         Ok(Bound { parts, main, effects: self.effects })
@@ -85,6 +92,9 @@ impl<'b> Binder<'b> {
         let clauses = &part.clauses()?;
         let scope = &part.authorized(scope.clone(), clauses)?;
         let target = &Target::of(scope, clauses.name, part.verb())?;
+        for id in target.through.iter().map(|it| it.view.id).chain([target.table.id]) {
+            scope.uses(id, TableMode::RowExclusive);
+        }
         let (table, joined) =
             (BoundTable::of(scope, &target.table)?, self.joined(scope, target, clauses)?);
         let (source, action) = match part.verb {
@@ -160,6 +170,7 @@ impl<'b> Binder<'b> {
         }
         let fields = self.fields();
         let mut source = Source::new(scope, query, &fields)?;
+        locking.modes.tables().for_each(|id| scope.uses(id, TableMode::RowShare));
         source.locking = locking.planned(scope, query, &fields);
         self.slots_read.extend(&source.slots);
         self.effects.plans += 1;
@@ -219,6 +230,9 @@ impl<'b> Binder<'b> {
     ) -> Result<Operand, SqlError> {
         let Some(expr) = expr else {
             let default = default_of(scope, table, position)?;
+            if let Operand::NextValue(sequence) = &default {
+                scope.uses(sequence.id, TableMode::RowExclusive);
+            }
             self.note(&[], default.needs_session());
             return Ok(default);
         };

@@ -28,6 +28,8 @@ pub(crate) struct Locking {
     pub(crate) clause: Option<&'static str>,
     /// For scans that lock all that they read.
     pub(crate) modes: Modes,
+    /// Whether a clause applies to a relation whose rows are computed, and cannot be locked.
+    pub(crate) has_system_catalog: bool,
     is_nowait: bool,
     skips: bool,
     targets: Option<Targets>,
@@ -81,6 +83,9 @@ impl Locking {
                     scope.require_written(view.id, "w")?;
                     lock_view(&mut this.modes, scope, clause, (&view, mode))?;
                 } else {
+                    let found = scope.locate(&reference);
+                    this.has_system_catalog |=
+                        found.is_ok_and(|(schema, _)| schema == "pg_catalog");
                     continue;
                 }
                 let both = targets.entry(alias.clone()).or_insert((mode, if_locked));

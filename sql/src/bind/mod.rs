@@ -31,10 +31,12 @@ pub(crate) use source::{Shape, Shown, Source};
 pub(crate) use table::{BoundTable, Check, Reference, RowEntries, RowRules};
 pub(crate) use unbound::Unbound;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use meridian_sql_types::SqlError;
+use meridian_txn::TableMode;
 
 use crate::expr::Routine;
 use crate::plan::cache::Cached;
@@ -61,6 +63,8 @@ pub(crate) struct Effects {
     /// How many scans of tables its plans have.
     pub(crate) scans: usize,
     plans: usize,
+    /// The table locks to take before it runs, if the cluster has such locks.
+    pub(crate) locks: BTreeMap<u64, TableMode>,
 }
 
 #[derive(Debug)]

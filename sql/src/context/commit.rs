@@ -71,6 +71,7 @@ impl StatementContext {
             return Err(error);
         }
         let committed = self.commit_block().await;
+        self.keep_table_locks(0);
         match committed {
             Ok(()) => self.cursors.outlive(),
             Err(_) => self.cursors.go_back_to(0),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use meridian_truetime::Timestamp;
-use meridian_txn::{CommitProtocol, OwnWrites, TxnError, Wait};
+use meridian_txn::{CommitProtocol, OwnWrites, TableLocks, TxnError, Wait};
 
 use super::calls::Requests;
 use super::deferred::Deferred;
@@ -32,6 +32,7 @@ pub(crate) struct Execution {
     pub(crate) watch: Option<Arc<Watch>>,
     /// Below SERIALIZABLE, what the queries of a read-write transaction see.
     pub(crate) snapshot: Option<Snapshot>,
+    pub(crate) table_locks: Option<Arc<TableLocks>>,
     protocol: CommitProtocol,
     high_water: HighWater,
     fences: PassedFences,
@@ -48,6 +49,7 @@ impl StatementContext {
         let snapshot = self.statement_snapshot();
         let execution = Execution {
             snapshot,
+            table_locks: self.table_locks().cloned(),
             resources: Arc::clone(&self.resources),
             routines: Arc::new(routines),
             wait: self.lock_wait(),

@@ -81,15 +81,19 @@ impl StatementContext {
         let level = Some(self.isolation())
             .filter(|it| *it < Level::Serializable && !self.reads_under_locks)?;
         let is_repeatable = level == Level::RepeatableRead;
-        let mut at = self.frame.snapshot.unwrap_or_else(|| {
-            let seen = self.block_txn().map_or_else(|| self.high_water.get(), |txn| txn.seen());
-            let present = self.settings.protocol().present(self.tablets().now());
-            present.max(seen).max(self.base_catalog().committed())
-        });
+        let mut at = self.new_snapshot();
         if is_repeatable || mutants::is("statement-snapshot-reused") {
             at = self.keep_snapshot(at);
         }
         Some(Snapshot { at, is_repeatable })
+    }
+
+    pub(super) fn new_snapshot(&self) -> Timestamp {
+        self.frame.snapshot.unwrap_or_else(|| {
+            let seen = self.block_txn().map_or_else(|| self.high_water.get(), |txn| txn.seen());
+            let present = self.settings.protocol().present(self.tablets().now());
+            present.max(seen).max(self.base_catalog().committed())
+        })
     }
 
     /// Makes `at` the snapshot of the open transaction unless it has one, and returns its snapshot.

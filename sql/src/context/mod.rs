@@ -16,6 +16,7 @@ mod reads;
 mod retries;
 pub(crate) mod settings;
 pub(crate) mod staleness;
+mod table_locks;
 pub(crate) mod transaction;
 mod watch;
 
@@ -40,7 +41,7 @@ use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Moment, Timestamp, mutants};
-use meridian_txn::{Age, ClientSession};
+use meridian_txn::{Age, ClientSession, TableLocks};
 
 use self::calls::{Checkpoint, Frame};
 use self::catalog::CatalogView;
@@ -101,6 +102,7 @@ pub(crate) struct StatementContext {
     backend: Backend,
     /// The session as the deadlock detector knows it.
     client: Option<Arc<ClientSession>>,
+    table_locks: Option<Arc<TableLocks>>,
     pub(crate) observer: Arc<Observer>,
     settings: Settings,
     /// Counts changes of the settings.
@@ -208,6 +210,10 @@ impl StatementContext {
         let numbers = Arc::new(Numbers::new(&resources.sequences));
         let (database, id) = database::split(&parameters.database);
         let catalog_cache = id.map_or_else(OnceLock::new, |id| resources.catalog.of(id).into());
+        let node = resources.tablets.node();
+        let client = node.map(|node| node.open_session(parameters.backend.pid));
+        let locker = node.zip(client.as_ref()).filter(|_| settings.has_weak_isolation);
+        let table_locks = locker.map(|(node, client)| Arc::new(TableLocks::new(node, client)));
         Ok(Self {
             numbers,
             host: None,
@@ -219,7 +225,8 @@ impl StatementContext {
             view: CatalogView::default(),
             reserves_tables: false,
             reads_under_locks: false,
-            client: resources.tablets.node().map(|node| node.open_session(parameters.backend.pid)),
+            client,
+            table_locks,
             observer: Arc::new(Observer::new(&resources.connections)),
             temporary_schema: None,
             monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
@@ -315,6 +322,7 @@ impl StatementContext {
             relations: prepared.relations,
             authority: prepared.authority,
             written: None,
+            used: None,
             session: prepared.state,
             own: OnceLock::new(),
             now: began.unwrap_or_else(|| self.resources.tablets.now().middle()).to_utc(),

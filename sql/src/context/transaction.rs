@@ -99,6 +99,8 @@ struct Point {
     /// `None` if nothing was written before.
     at: Option<Savepoint>,
     locks: LockSavepoint,
+    /// How many table locks had been taken.
+    table_locks: usize,
     catalog: CatalogChanges,
     read_only: bool,
     settings: Settings,
@@ -435,6 +437,7 @@ impl StatementContext {
         self.monitor.roll_back();
         self.cursors.go_back_to(0);
         self.give_up_work();
+        self.keep_table_locks(0);
         if let Some(block) = self.block.take() {
             self.restore(block.settings);
         }
@@ -503,6 +506,7 @@ impl StatementContext {
             }
             Control::Savepoint(name) => {
                 let (settings, cursors) = (self.settings.clone(), self.cursors.declared());
+                let table_locks = self.table_lock_count();
                 let block = self.block_for("SAVEPOINT")?;
                 let (at, in_cluster) = match &block.work {
                     Work::Writes(txn) => (Some(txn.savepoint()), txn.in_cluster()),
@@ -517,6 +521,7 @@ impl StatementContext {
                     name,
                     at,
                     locks,
+                    table_locks,
                     catalog,
                     read_only,
                     settings,
@@ -590,6 +595,7 @@ impl StatementContext {
     /// Releases the locks that were taken since the last savepoint.
     fn unlock_since_savepoint(&self) {
         let point = self.block.as_ref().and_then(|block| block.savepoints.last());
+        self.keep_table_locks(point.map_or(0, |it| it.table_locks));
         let Some((point, txn)) = point.zip(self.block_txn().and_then(|it| it.in_cluster())) else {
             return;
         };

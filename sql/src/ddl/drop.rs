@@ -6,13 +6,15 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec, store};
 use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_txn::TableMode;
 use meridian_txn::{directory_key, first_tablet, table_range};
 
 use super::dependents::{Dependents, Thing};
 use super::index::drop_index;
 use super::{
     alter, analyze, backfill_recovery, change_table, function, is_missing, lock_rows, procedure,
-    properties, reference, refuse_system, schema, sequence, transaction, user_types, view,
+    properties, reference, refuse_system, schema, sequence, table_locks, transaction, user_types,
+    view,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::{own_writes_error, txn_error};
@@ -144,6 +146,15 @@ pub(super) async fn lock(
     let changed = changed.iter().map(|(table, _)| table.as_ref());
     let changed = changed.filter(|table| !tables.iter().any(|other| other.id == table.id));
     let rows = tables.iter().map(AsRef::as_ref).chain(changed);
+    let rows: Vec<_> = rows.collect();
+    let others: Vec<_> =
+        views.iter().map(|it| it.id).chain(all.sequences().map(|it| it.id)).collect();
+    for table in &rows {
+        table_locks::lock(context, table, TableMode::AccessExclusive).await?;
+    }
+    for id in others {
+        context.lock_table(id, TableMode::AccessExclusive).await?;
+    }
     schema::lock(context, txn, &schemas, meridian_txn::Mode::Update).await?;
     lock_rows(context, txn, rows).await?;
     view::lock_views(context, txn, &views).await?;

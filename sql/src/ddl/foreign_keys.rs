@@ -12,9 +12,12 @@ use meridian_sql_catalog::{
 use meridian_sql_parser::fold;
 use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
+use meridian_txn::TableMode;
 
 use super::columns::deferral;
-use super::{check_name, choose_name, lock_rows, properties, reference, temporary, transaction};
+use super::{
+    check_name, choose_name, lock_rows, properties, reference, table_locks, temporary, transaction,
+};
 use crate::context::StatementContext;
 use crate::plan::Scope;
 use crate::tablets::Transaction;
@@ -253,6 +256,9 @@ pub(super) async fn lock_parent(
     own: &TableInfo,
 ) -> Result<Option<Arc<TableInfo>>, SqlError> {
     let parent = new.parent(&context.scope(), own)?;
+    if let Some(parent) = &parent {
+        table_locks::lock(context, parent, TableMode::ShareRowExclusive).await?;
+    }
     lock_rows(context, txn, parent.as_deref()).await?;
     Ok(parent)
 }

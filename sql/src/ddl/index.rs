@@ -30,14 +30,14 @@ use meridian_sql_catalog::{
 };
 
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_txn::{PlacementChange, table_range};
+use meridian_txn::{PlacementChange, TableMode, table_range};
 
 use super::backfill::add_entries;
 use super::foreign_keys::rests_on;
 use super::new_index::NewIndex;
 use super::{
     Task, backfill_recovery, change_table, create, drop, layout, lock_free_name, lock_rows, new_id,
-    properties, reference, refuse_system, run_alone, transaction,
+    properties, reference, refuse_system, run_alone, table_locks, transaction,
 };
 use crate::context::StatementContext;
 use crate::plan::stored;
@@ -276,6 +276,9 @@ pub(super) async fn drop_index(
         indexes.iter().filter_map(|index| owner(&scope.snapshot, index)).collect();
     tables.sort_by_key(|table| table.id);
     tables.dedup_by_key(|table| table.id);
+    for table in &tables {
+        table_locks::lock(context, table, TableMode::AccessExclusive).await?;
+    }
     let all = tables.iter().chain(&indexes).map(AsRef::as_ref);
     lock_rows(context, &*txn, all).await?;
     for table in &tables {

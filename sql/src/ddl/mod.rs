@@ -66,6 +66,7 @@ mod schema;
 mod sequence;
 mod sources;
 mod stored_text;
+mod table_locks;
 pub(crate) mod temporary;
 mod transaction_statements;
 mod truncate;
@@ -85,7 +86,7 @@ use meridian_sql_catalog::{TableInfo, Verifier, store};
 use meridian_sql_parser::Kind;
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_txn::{Mode, new_table, table_range};
+use meridian_txn::{Mode, TableMode, new_table, table_range};
 
 use self::locks::{lock_expected, lock_free_name, lock_rows, lock_values};
 use crate::context::StatementContext;
@@ -103,6 +104,8 @@ const MAX_NAME: usize = 63;
 enum Task<'a> {
     Statement(&'a ast::Statement),
     Definition(&'a Definition),
+    /// LOCK TABLE, with NOWAIT or without.
+    Lock(&'a [ast::ObjectName], TableMode, bool),
     /// The steps of one ALTER TABLE.
     Steps(&'a [Kind]),
     /// Enters an index into the catalog, whose id is told.
@@ -125,10 +128,9 @@ impl Task<'_> {
             Self::Definition(Definition::TableAs(new)) => {
                 !temporary::is_meant(&new.table.name, new.table.temporary)
             }
-            Self::Definition(
-                Definition::Lock { .. }
-                | Definition::SetConstraints { .. }
-                | Definition::Maintenance { .. },
+            Self::Lock(..)
+            | Self::Definition(
+                Definition::SetConstraints { .. } | Definition::Maintenance { .. },
             ) => false,
             _ => true,
         }
@@ -183,9 +185,15 @@ pub(crate) async fn set_administrator(
 pub(crate) async fn define(
     context: &mut StatementContext,
     definition: &Definition,
+    lock_mode: Option<usize>,
     alone: bool,
 ) -> Result<Outcome, SqlError> {
-    let mut task = Task::Definition(definition);
+    let mut task = match (definition, lock_mode) {
+        (Definition::Lock { tables, nowait, .. }, Some(mode)) => {
+            Task::Lock(tables, TableMode::ALL[mode], *nowait)
+        }
+        _ => Task::Definition(definition),
+    };
     if alone { run_alone(context, &mut task).await } else { attempt(context, &mut task).await }
 }
 
@@ -280,12 +288,12 @@ async fn dispatch(
     let done = |tag: &str| Outcome::Done { tag: tag.to_owned() };
     if !matches!(
         task,
-        Task::DropDatabase
-            | Task::Definition(Definition::Lock { .. } | Definition::SetConstraints { .. })
+        Task::DropDatabase | Task::Lock(..) | Task::Definition(Definition::SetConstraints { .. })
     ) {
         database::lock_own(context, Mode::Shared).await?;
     }
     privileges::check(context, task)?;
+    table_locks::lock_named(context, task).await?;
     let statement = match task {
         Task::Statement(statement) => *statement,
         Task::Steps(steps) => return dispatch_steps(context, steps).await,
@@ -304,8 +312,11 @@ async fn dispatch(
         Task::Definition(Definition::Object(own)) => {
             return Box::pin(objects::run(context, own)).await.map(|()| done(own.tag()));
         }
-        Task::Definition(Definition::Lock { tables, excludes_writers, nowait }) => {
-            return transaction_statements::lock(context, tables, *excludes_writers, *nowait)
+        Task::Definition(Definition::Lock { .. }) => {
+            return Err(SqlError::internal("a lock has no mode"));
+        }
+        Task::Lock(tables, mode, nowait) => {
+            return transaction_statements::lock(context, tables, *mode, *nowait)
                 .await
                 .map(|()| done("LOCK TABLE"));
         }

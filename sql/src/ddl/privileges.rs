@@ -11,6 +11,7 @@ use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Commented, Definition};
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::SqlError;
+use meridian_txn::TableMode;
 
 use super::comment::Found;
 use super::{Task, access, reference};
@@ -38,6 +39,14 @@ pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), S
     match task {
         Task::Statement(statement) => checker.statement(statement),
         Task::Definition(definition) => checker.definition(definition),
+        Task::Lock(tables, mode, _) => {
+            let letters = match mode {
+                TableMode::ShareUpdateExclusive if context.table_locks().is_some() => "wdD",
+                _ if *mode >= TableMode::Share => "wdD",
+                _ => "arwdD",
+            };
+            tables.iter().try_for_each(|name| checker.privilege(name, letters))
+        }
         Task::Begin(create, _) => checker.owner(ObjectKind::Table, &create.table_name),
         // These continue a statement that was checked, are checked step by step, or the server runs them.
         Task::Steps(_)
@@ -188,9 +197,6 @@ impl Checker<'_> {
             Of::RenameSchema(name, _) => {
                 self.owner(ObjectKind::Schema, &named(name)).and_then(|()| on_database())
             }
-            Of::Lock { tables, excludes_writers, .. } => tables.iter().try_for_each(|name| {
-                self.privilege(name, if *excludes_writers { "wdD" } else { "arwdD" })
-            }),
             Of::SetSchema(how) => self
                 .owner(ObjectKind::Table, &how.name)
                 .and_then(|()| require_create(self.context, &fold(&how.to))),
@@ -204,6 +210,7 @@ impl Checker<'_> {
             }
             Of::Object(statement) => self.object(statement),
             Of::TableAs(_)
+            | Of::Lock { .. }
             | Of::Maintenance { .. }
             | Of::SetConstraints { .. }
             | Of::Comment(Commented::Other(_), _) => Ok(()),

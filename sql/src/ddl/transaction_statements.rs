@@ -8,7 +8,7 @@ use meridian_sql_catalog::codec::whole_table;
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{TableInfo, store};
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::{Mode, Wait};
+use meridian_txn::{Mode, TableMode, Wait};
 
 use super::comment::constraint_of;
 use super::{no_table, reference, transaction, view};
@@ -16,14 +16,17 @@ use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::write::check_deferred;
 
-/// Every mode keeps the tables' definitions as they are. A mode that conflicts with writes locks all
-/// rows exclusively. A read-only transaction has a snapshot of the catalog instead of locks.
+/// Takes the table locks, and the locks on keys that enforce them during failures. Every mode keeps
+/// the tables' definitions as they are, and one that conflicts with writes locks all rows. A
+/// read-only transaction has a snapshot of the catalog instead.
 pub(super) async fn lock(
     context: &mut StatementContext,
     names: &[ObjectName],
-    excludes_writers: bool,
+    mode: TableMode,
     nowait: bool,
 ) -> Result<(), SqlError> {
+    let wait = if nowait { Wait::For(Duration::ZERO) } else { context.lock_wait() };
+    let excludes_writers = mode >= TableMode::Share;
     if excludes_writers {
         context.check_may_write("LOCK TABLE")?;
     }
@@ -32,24 +35,32 @@ pub(super) async fn lock(
         let name = reference(name)?;
         match (scope.table_named(&name), scope.view_named(&name)) {
             (Some(table), _) => tables.push(table),
-            (_, Some(own)) => tables.extend(view::tables_of(context, &own)),
+            (_, Some(own)) => {
+                context.lock_table_within(own.id, mode, wait).await?;
+                tables.extend(view::tables_of(context, &own));
+            }
             _ => return Err(no_table(&scope, &name)),
         }
     }
-
-    if context.block_txn().is_none() {
-        return Ok(());
+    tables.retain(|table| !table.is_system());
+    for table in &tables {
+        context.lock_table_within(table.id, mode, wait).await?;
     }
-    let (txn, wait) = (
-        transaction(context)?,
-        if nowait { Wait::For(Duration::ZERO) } else { context.lock_wait() },
-    );
-    for table in tables.iter().filter(|table| !table.is_system()) {
+    let Some(own) = context.block_txn() else { return Ok(()) };
+    let txn = transaction(context)?;
+    // Without table locks, only exclusive locks keep two holders apart.
+    let shared =
+        own.in_cluster().filter(|_| context.table_locks().is_some() && mode < TableMode::Exclusive);
+    for table in &tables {
         txn.get(vec![store::table_row_key(table)?], Mode::Shared, wait)
             .await
             .map_err(|error| txn_error(&error))?;
         if excludes_writers && !context.catalog_changes().has_created(table.root) {
-            txn.lock(&whole_table(table), wait).await.map_err(|error| txn_error(&error))?;
+            let locked = match shared {
+                Some(txn) => txn.lock_shared(&whole_table(table), wait).await,
+                None => txn.lock(&whole_table(table), wait).await,
+            };
+            locked.map_err(|error| txn_error(&error))?;
         }
     }
     // The locks may have waited for a change of the tables.

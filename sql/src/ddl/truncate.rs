@@ -5,10 +5,11 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo};
 use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_txn::TableMode;
 
 use super::alter::full_name;
 use super::alter_sequence::restart;
-use super::{no_table, reference, refuse_system};
+use super::{no_table, reference, refuse_system, table_locks};
 use crate::bind::Unbound;
 use crate::context::StatementContext;
 use crate::outcome::Outcome;
@@ -30,6 +31,10 @@ pub(super) async fn truncate(
     let cascade = matches!(truncate.cascade, Some(ast::CascadeOption::Cascade));
     let (tables, notices) =
         with_those_below(&context.catalog(), &named_tables(context, truncate)?, cascade)?;
+    for table in &tables {
+        context.scope().require(table.id, "D")?;
+        table_locks::lock(context, table, TableMode::AccessExclusive).await?;
+    }
     for table in &tables {
         write::count(context, Unbound::truncate(&full_name(table)), &Parameters::default()).await?;
     }

@@ -208,6 +208,7 @@ async fn explain_query(
         context.open_series();
         context.use_block().await?;
     }
+    context.lock_tables(&bound.effects.locks).await?;
     let (mut execution, mut requests) = query::execution_calling(context, routines);
     let watch = Arc::clone(execution.watch.insert(Arc::default()));
     let env = execution.tablets().env();

@@ -43,6 +43,7 @@ pub(crate) mod supplied;
 pub(crate) mod template;
 mod type_of;
 pub(crate) mod updatable_views;
+pub(crate) mod used_relations;
 pub(crate) mod user_objects;
 pub(crate) mod views;
 

@@ -13,6 +13,7 @@ use meridian_sql_catalog::{
     Authority, CatalogSnapshot, PropertyKey, SYSTEM_SCHEMA, Securable, denied, temporary_owner,
 };
 use meridian_sql_types::SqlError;
+use meridian_txn::TableMode;
 
 use super::Scope;
 use super::supplied::{self, Supplied};
@@ -121,6 +122,9 @@ impl Scope {
         }
         let (schema, provider) = self.locate(name)?;
         let (schema, name) = (self.schema_meant(schema), name.table());
+        if let Some(id) = self.used.as_ref().and_then(|_| self.relation_id(schema, name)) {
+            self.uses(id, TableMode::AccessShare);
+        }
         if self.authority.as_ref().is_none_or(|own| own.role().is_superuser) {
             return Ok(provider);
         }

@@ -23,6 +23,7 @@ use meridian_sql_types::{DateOrder, SessionFormat, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
 use super::resources::{Resources, expr_planners};
+use super::used_relations::UsedRelations;
 use super::{computed_indexes, stored, views};
 use crate::exec::scan::{ReadsAsOf, TabletTable};
 use crate::rewrite::Resolver;
@@ -52,6 +53,8 @@ pub(crate) struct Scope {
     pub(crate) authority: Option<Arc<Authority>>,
     /// The target of a write, which the write may read without SELECT.
     pub(crate) written: Option<u64>,
+    /// While a statement is bound, collects the table locks that it needs.
+    pub(crate) used: Option<Arc<UsedRelations>>,
     /// DataFusion's state with the session's functions and settings.
     pub(crate) session: Arc<SessionState>,
     /// The same for this statement, made when it is asked for.
@@ -220,7 +223,7 @@ impl Scope {
     }
 
     /// The same, with the schema in which it was found.
-    pub(super) fn locate<'n>(
+    pub(crate) fn locate<'n>(
         &'n self,
         name: &'n TableReference,
     ) -> Result<(&'n str, Arc<dyn TableProvider>), SqlError> {

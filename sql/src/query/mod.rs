@@ -137,6 +137,7 @@ async fn try_select(
     {
         return Ok(None);
     }
+    context.lock_tables(&bound.effects.locks).await?;
     let (execution, mut requests) = execution_calling(context, routines);
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     let (Shape { columns, schema }, output) =
@@ -160,6 +161,10 @@ pub(crate) async fn open(
     let nested = bound.subqueries().iter().find_map(|(_, it)| it.locking.clause);
     if let Some(clause) = source.locking.clause.or(nested) {
         context.check_may_write(&format!("SELECT {clause}"))?;
+    }
+    if execution.snapshot.is_some() && source.locking.has_system_catalog {
+        let message = "locking rows of a system catalog is supported only at SERIALIZABLE";
+        return Err(SqlError::unsupported(message).into());
     }
     let by_row = source.locking.by_row(execution.snapshot.is_some())?.is_some();
     let is_retry = context.tries_again();

@@ -10,6 +10,7 @@ use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::EnvironmentExt;
+use meridian_txn::TableMode;
 use meridian_txn::waits::{Cause, Span};
 
 use super::backends;
@@ -84,6 +85,7 @@ impl SessionHost {
             (NextValue, [name]) => next_value(context, name).await.map(ScalarValue::from),
             (SetValue, [name, Int64(Some(value)), is_called @ ..]) => {
                 let sequence = sequence(&context.scope(), name, "w")?;
+                context.lock_table(sequence.id, TableMode::RowExclusive).await?;
                 context.before_irreversible_call().await?;
                 let (tablets, caller) = (context.tablets().as_ref(), context.sequence_caller());
                 let is_called = is_called != [Boolean(Some(false))];
@@ -208,6 +210,7 @@ async fn set_config(
 async fn next_value(context: &StatementContext, name: &ScalarValue) -> Result<i64, SqlError> {
     let scope = context.scope();
     let sequence = sequence(&scope, name, "Uw")?;
+    context.lock_table(sequence.id, TableMode::RowExclusive).await?;
     loop {
         match context.numbers().take(&scope.snapshot, &sequence, 1).pop() {
             Some(value) => return Ok(value),

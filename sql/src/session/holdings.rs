@@ -181,8 +181,12 @@ impl Session {
         .detail("Its node could not reach the cluster for too long."))
     }
 
-    /// Has the transaction's advisory locks released, if it has ended. Returns whether it had any.
+    /// Starts to release the transaction's table and advisory locks, if it has ended. Returns
+    /// whether it had advisory locks.
     pub(super) fn end_transaction_locks(&mut self) -> bool {
+        if !self.context.in_block() {
+            self.context.keep_table_locks(0);
+        }
         let mut holdings = self.host.holdings.lock();
         let Some(own) =
             holdings.as_mut().filter(|own| own.has_transaction_locks && !self.context.in_block())

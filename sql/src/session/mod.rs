@@ -245,7 +245,9 @@ impl Session {
                 Box::pin(ddl::run_steps(&mut self.context, prepared.statement().steps(), alone))
                     .await
             }
-            Kind::Definition(own) => Box::pin(self.run_definition(own, series)).await,
+            Kind::Definition(own) => {
+                Box::pin(self.run_definition(own, prepared.statement().lock_mode(), series)).await
+            }
             Kind::Empty => Ok(Outcome::Empty),
         }
     }
@@ -253,6 +255,7 @@ impl Session {
     async fn run_definition(
         &mut self,
         definition: &Definition,
+        lock_mode: Option<usize>,
         series: Series,
     ) -> Result<Outcome, SqlError> {
         let (alone, tag) = (series == Series::Alone && !self.context.in_block(), definition.tag());
@@ -280,7 +283,7 @@ impl Session {
         {
             self.allow_temporary().await?;
         }
-        ddl::define(&mut self.context, definition, alone).await
+        ddl::define(&mut self.context, definition, lock_mode, alone).await
     }
 
     async fn run_write(

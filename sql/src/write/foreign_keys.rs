@@ -19,10 +19,10 @@ use datafusion::common::{Column, ScalarValue};
 use datafusion::logical_expr::utils::{conjunction, disjunction};
 use datafusion::logical_expr::{Expr, col, lit};
 use futures::StreamExt;
-use meridian_sql_catalog::{ForeignKey, Subject, TableInfo};
+use meridian_sql_catalog::{ForeignKey, Subject, TableInfo, relation_oid};
 use meridian_sql_types::SqlError;
 use meridian_truetime::Timestamp;
-use meridian_txn::{LockedRow, RowLock};
+use meridian_txn::{LockedRow, RowLock, TableMode};
 
 use super::changes::{Changes, Need};
 use super::referential_actions;
@@ -51,6 +51,9 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
             }
         }
     }
+    for same in needs.chunk_by(|one, other| one.0.parent.id == other.0.parent.id) {
+        lock_related(work, &same[0].0.parent, TableMode::RowShare).await?;
+    }
     if let Some(snapshot) = work.execution.snapshot {
         let entries: Vec<_> = needs.iter().map(|need| need.0.as_ref()).zip(&keys).collect();
         for same in entries.chunk_by(|(one, _), (other, _)| one.relation.id == other.relation.id) {
@@ -66,6 +69,18 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
                 require(work, changes, need, key).await?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Takes the table lock on the other table of a foreign key.
+pub(super) async fn lock_related(
+    work: &Work<'_>,
+    table: &TableInfo,
+    mode: TableMode,
+) -> Result<(), QueryError> {
+    if let Some(locks) = &work.execution.table_locks {
+        locks.lock(relation_oid(table.id), mode, work.execution.wait, Some(work.txn.age())).await?;
     }
     Ok(())
 }
@@ -157,6 +172,7 @@ pub(super) async fn check_rows(
         keys.extend(reference.key_for(&values)?.zip(Some(values)));
     }
     work.table(child)?;
+    lock_related(work, &reference.parent, TableMode::RowShare).await?;
     for some in keys.keys().cloned().collect::<Vec<_>>().chunks(LOOKUPS) {
         if let Some(missing) =
             lock_referenced(work, &reference.relation, some).await?.iter().position(|found| !found)

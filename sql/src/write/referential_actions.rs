@@ -8,10 +8,10 @@ use meridian_sql_catalog::ReferentialAction::{Cascade, NoAction, Restrict, SetDe
 use meridian_sql_catalog::{ForeignKey, ReferentialAction, Subject, codec};
 use meridian_sql_types::SqlError;
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::{Columns, LockMode, Mode, RowLock};
+use meridian_txn::{Columns, LockMode, Mode, RowLock, TableMode};
 
 use super::changes::{Changes, Lost};
-use super::foreign_keys::rows_with;
+use super::foreign_keys::{lock_related, rows_with};
 use super::interleave::Place;
 use super::violations::still_referenced;
 use super::work::Work;
@@ -206,6 +206,8 @@ impl Orphans {
     ) -> Result<(RowSet, RowSet), QueryError> {
         let Self { child, reference, .. } = self;
         let (columns, values) = (&reference.key.columns, self.lost_values(changes));
+        let mode = if for_update { TableMode::RowExclusive } else { TableMode::RowShare };
+        lock_related(work, &child.info, mode).await?;
         let stored = match self.exclude_new_references(work).await? {
             Some(at) => {
                 let under = Under::new(work.txn, Modes::default(), work.execution.wait);

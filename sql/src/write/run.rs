@@ -104,16 +104,18 @@ pub(super) async fn run_alone(
         let txn = context.begin_alone(age);
         age = Some(txn.age());
         context.apply_isolation(txn.as_ref()).await;
-        let error = match attempt(context, &txn, call, true).await {
-            Ok(written) => match commit(context, &txn).await? {
-                Ok(()) => return Ok(watched(context, &txn, written)),
-                Err(error) => error,
-            },
+        let outcome = match attempt(context, &txn, call, true).await {
+            Ok(written) => commit(context, &txn).await?.map(|()| written),
             Err(error) => {
                 txn.roll_back();
                 context.leave_own_block();
-                error
+                Err(error)
             }
+        };
+        context.keep_table_locks(0);
+        let error = match outcome {
+            Ok(written) => return Ok(watched(context, &txn, written)),
+            Err(error) => error,
         };
         match error.staleness {
             Staleness::Certain(at) => context.revalidate(at).await?,
@@ -173,12 +175,14 @@ async fn attempt(
     if let Some(watch) = &context.watch {
         watch.begins(txn);
     }
-    let (scope, (mut execution, mut requests)) = (context.scope(), context.execution());
+    let scope = context.scope();
+    let bound = call.statement.bind(&scope, call.parameters)?;
+    context.lock_tables(&bound.effects.locks).await?;
+    let (mut execution, mut requests) = context.execution();
     if is_autocommit {
         let micros = u64::try_from(scope.now.timestamp_micros()).unwrap_or_default();
         requests.run_in(txn, Timestamp::from_nanos(micros * 1_000));
     }
-    let bound = call.statement.bind(&scope, call.parameters)?;
     let (routines, reads_late) =
         (&bound.effects.routines, bound.main().result().is_some_and(|it| it.scans > 0));
     let may_write = routines.iter().any(|it| it.is_function() && !it.is_stable());

@@ -17,6 +17,7 @@ mod row_locks;
 mod sessions;
 mod spill;
 mod status;
+mod table_mode;
 
 pub use buffer::{Savepoint, WriteBuffer};
 pub(crate) use catalog::{CATALOG_VERSION, CatalogDependency};
@@ -43,3 +44,4 @@ pub(crate) use sessions::SessionId;
 pub use spill::OwnWrites;
 pub(crate) use spill::Spilled;
 pub use status::{Member, TabletLock, TabletStatus};
+pub use table_mode::TableMode;

@@ -1,4 +1,4 @@
-//! Reports a node's transactions, blocked requests and advisory locks, for monitoring.
+//! Reports a node's transactions, blocked requests, table locks and advisory locks, for monitoring.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::deadlock::search::Party;
-use crate::api::{AdvisoryLock, TxnId};
+use super::table_locks::queue::Stage;
+use crate::api::{AdvisoryLock, TableMode, TxnId};
 
 /// One node's part of the wait-for graph.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -21,6 +22,24 @@ pub struct LockActivity {
     pub waits: Vec<TransactionWait>,
     /// The advisory locks of this gateway's sessions.
     pub advisory: Vec<AdvisoryClaim>,
+    /// The table locks at this node. All nodes list those of the stronger modes.
+    pub tables: Vec<TableClaim>,
+}
+
+/// A table lock that a session holds or waits for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TableClaim {
+    /// The session's process id.
+    pub process: i32,
+    /// The relation's object id.
+    pub relation: u32,
+    /// The mode.
+    pub mode: TableMode,
+    /// `None` if the session holds the lock.
+    pub waits_since: Option<Timestamp>,
+    /// The processes that it waits for at this node.
+    pub blockers: Vec<i32>,
 }
 
 /// A transaction that waits for another.
@@ -74,7 +93,20 @@ impl Node {
             found.advisory.extend(session.advisory_locks().into_iter().map(|it| claim(it, None)));
             found.advisory.extend(awaited.map(|(lock, since)| claim(lock, Some(since))));
         }
-        found
+        LockActivity { tables: self.table_claims(), ..found }
+    }
+
+    fn table_claims(&self) -> Vec<TableClaim> {
+        let mut queue = self.table_queue.lock();
+        queue.expire(self.env().moment());
+        let claims = queue.claims().map(|(claim, stage)| TableClaim {
+            process: claim.process,
+            relation: claim.relation,
+            mode: claim.mode,
+            waits_since: (stage != Stage::Granted).then_some(claim.ticket.requested),
+            blockers: queue.blockers(claim).0.iter().map(|it| it.process).collect(),
+        });
+        claims.collect()
     }
 
     /// A helper, such as the transaction of `nextval`, has no session but the age of its caller.

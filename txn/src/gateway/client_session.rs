@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
+use meridian_storage::NodeId;
 use meridian_truetime::{Env, Moment, TrueTime};
 
 use super::deadlock::registry::{Blockers, WaitRegistry};
@@ -68,6 +69,8 @@ struct State {
     transaction: Option<TxnId>,
     held: BTreeMap<String, AdvisoryLock>,
     awaited: Option<AdvisoryLock>,
+    /// The nodes at which it waits for a table lock.
+    queued_at: Vec<NodeId>,
     conflict: Option<ConflictCause>,
 }
 
@@ -84,12 +87,13 @@ impl Drop for Busy {
     }
 }
 
-/// Ends the wait for an advisory lock when it is dropped.
-struct Awaiting<'s>(&'s ClientSession);
+/// Ends the wait for an advisory or table lock when it is dropped.
+pub(super) struct Awaiting<'s>(&'s ClientSession);
 
 impl Drop for Awaiting<'_> {
     fn drop(&mut self) {
-        lock(&self.0.state).awaited = None;
+        let mut state = lock(&self.0.state);
+        (state.awaited, state.queued_at) = (None, Vec::new());
     }
 }
 
@@ -148,14 +152,34 @@ impl ClientSession {
         lock(&self.state).awaited.clone()
     }
 
+    /// Records that the session waits for a table lock at these nodes.
+    pub(super) fn await_table(&self, nodes: Vec<NodeId>) -> Awaiting<'_> {
+        lock(&self.state).queued_at = nodes;
+        Awaiting(self)
+    }
+
+    pub(super) fn queued_at(&self) -> Vec<NodeId> {
+        lock(&self.state).queued_at.clone()
+    }
+
+    /// Whether the session waits for an advisory or table lock.
+    pub(super) fn is_waiting(&self) -> bool {
+        let state = lock(&self.state);
+        state.awaited.is_some() || !state.queued_at.is_empty()
+    }
+
+    /// The age of a request that belongs to no transaction.
+    pub(super) fn new_age(&self) -> Age {
+        let first = TxnId { gateway: self.id.gateway, number: self.id.number };
+        Age { began: self.clock.now().latest, first }
+    }
+
     /// Reports that the session waits for an advisory lock, until the future is dropped. Returns if
     /// the session must give up to end a deadlock. `age` is that of its transaction.
     pub async fn deadlock(&self, wanted: AdvisoryLock, age: Option<Age>) -> TxnError {
         lock(&self.state).awaited = Some(wanted.clone());
         let _awaiting = Awaiting(self);
-        let first = TxnId { gateway: self.id.gateway, number: self.id.number };
-        let waiter =
-            (Party::Session(self.id), age.unwrap_or(Age { began: self.clock.now().latest, first }));
+        let waiter = (Party::Session(self.id), age.unwrap_or_else(|| self.new_age()));
         let (resource, id) = (Resource::Advisory(wanted.key.clone()), self.id);
         let holders = move || Blockers::holders([Party::Holders(wanted.clone(), id)]);
         let waiting = self.waits.register(waiter, resource, self.env.moment(), holders);

@@ -11,6 +11,7 @@
 //! | [`Deduplicator`] | recent responses | [`rpc`] |
 //! | [`ActiveTransactions`] | the tablets in which transactions have locks | [`transaction`] |
 //! | [`WaitRegistry`], [`Sessions`] | blocked requests; advisory locks | [`deadlock`] |
+//! | [`SharedQueue`] | held and awaited table locks | [`table_locks`] |
 //! | [`Readers`] | the timestamps of running reads | [`garbage`] |
 //!
 //! The tablet map is stored in the system tablet, so routing a request may read the map, which is
@@ -43,6 +44,7 @@ mod search;
 mod service;
 pub(crate) mod startup;
 pub(crate) mod system_writes;
+pub(crate) mod table_locks;
 pub(crate) mod tablet_map;
 pub(crate) mod transaction;
 mod uncertainty;
@@ -66,6 +68,7 @@ use self::departures::Departures;
 use self::engine::Engine;
 use self::hints::RoutingHints;
 use self::roster::{Policy, Roster};
+use self::table_locks::service::SharedQueue;
 use crate::api::{ConcurrencyOptions, Result, TxnError};
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;
@@ -78,6 +81,7 @@ pub struct Node {
     concurrency: ConcurrencyOptions,
     pub(crate) waits: Arc<WaitRegistry>,
     sessions: Arc<Sessions>,
+    table_queue: Arc<SharedQueue>,
     pub(crate) departures: Departures,
     env: Env,
     clock: Arc<dyn TrueTime>,

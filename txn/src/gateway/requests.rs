@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::deadlock::search::Party;
 use super::rpc::{Effect, ask};
+use super::table_locks::queue::Claim;
+use super::table_locks::service::Step;
 use crate::api::{ReadAt, Result, RowLockRequest, ScanRequest, TxnLock};
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -49,6 +51,7 @@ pub(super) enum Request {
     },
     /// A probe of the deadlock detector.
     Waits(Vec<Party>),
+    TableLock(Claim, Step),
     Stale(Stale),
     /// Notifies the node that a DROP of `tables` committed at `at`. One of their tablets had no
     /// majority, so it missed the DROP and might serve requests again later. The receiving node

@@ -7,7 +7,7 @@ use meridian_truetime::{Timestamp, Work};
 
 use super::requests::{Request, Stale};
 use super::rpc::{Rpc, answer};
-use super::{Node, comparison, deadlock, row_lock_service};
+use super::{Node, comparison, deadlock, row_lock_service, table_locks};
 use crate::api::{LeasedRead, ReadAt, Result, Row, ScanRequest, ScanResult, TabletRead, TxnError};
 
 /// The approximate size limit of a scan's response.
@@ -54,6 +54,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             answer(Box::pin(row_lock_service::serve(node, (tablet, lock), keys, rows)).await)
         }
         Request::Waits(parties) => answer(Ok(deadlock::report(node, parties))),
+        Request::TableLock(claim, step) => {
+            answer(Ok(Box::pin(table_locks::service::serve(node, &claim, step)).await))
+        }
         Request::Status => answer(node.replicas()),
         Request::Locks => answer(Ok(node.locks())),
         Request::OldestRead => answer(Ok(node.readers().oldest().unwrap_or(Timestamp::MAX))),

@@ -50,6 +50,7 @@ pub(crate) fn assemble(parts: NodeParts, system: TabletDescriptor, engine: Engin
         concurrency: parts.concurrency,
         waits: Arc::default(),
         sessions: Arc::default(),
+        table_queue: Arc::default(),
         departures: Departures::new(Arc::clone(&parts.env)),
         env: parts.env,
         clock: parts.clock,

@@ -230,9 +230,6 @@ pub(crate) fn parse(parser: &mut Parser<'_>) -> Result<Option<Definition>, Parse
     if let Some(own) = object::parse(parser)? {
         return Ok(Some(Definition::Object(own)));
     }
-    if words(parser, &["lock"]) {
-        return lock(parser).map(Some);
-    }
     if words(parser, &["set", "constraints"]) {
         return set_constraints(parser).map(Some);
     }
@@ -415,32 +412,35 @@ pub(super) fn text(parser: &mut Parser<'_>, what: &str) -> Result<String, Parser
     }
 }
 
-/// `[TABLE] [ONLY] t, ... [IN mode MODE] [NOWAIT]`
-fn lock(parser: &mut Parser<'_>) -> Result<Definition, ParserError> {
+/// `LOCK [TABLE] [ONLY] t, ... [IN mode MODE] [NOWAIT]`, and its [mode](super::Statement::lock_mode).
+pub(crate) fn lock(parser: &mut Parser<'_>) -> Result<Option<(Definition, usize)>, ParserError> {
+    if !words(parser, &["lock"]) {
+        return Ok(None);
+    }
     let _ = words(parser, &["table"]);
     let tables = parser.parse_comma_separated(|parser| {
         let _ = words(parser, &["only"]);
         parser.parse_object_name(false)
     })?;
-    let mut excludes_writers = true;
-    if words(parser, &["in"]) {
-        let modes: [&[&str]; 8] = [
-            &["access", "share"],
-            &["row", "share"],
-            &["row", "exclusive"],
-            &["share", "update", "exclusive"],
-            &["share", "row", "exclusive"],
-            &["share"],
-            &["exclusive"],
-            &["access", "exclusive"],
-        ];
-        let Some(mode) = modes.iter().position(|mode| words(parser, mode)) else {
-            return parser.expected_ref("a lock mode", parser.peek_token_ref());
-        };
-        excludes_writers = mode >= 4;
-        expect(parser, "mode")?;
-    }
-    Ok(Definition::Lock { tables, excludes_writers, nowait: words(parser, &["nowait"]) })
+    let modes: [&[&str]; 8] = [
+        &["access", "share", "mode"],
+        &["row", "share", "mode"],
+        &["row", "exclusive", "mode"],
+        &["share", "update", "exclusive", "mode"],
+        &["share", "mode"],
+        &["share", "row", "exclusive", "mode"],
+        &["exclusive", "mode"],
+        &["access", "exclusive", "mode"],
+    ];
+    let mode = match words(parser, &["in"]) {
+        true => modes.iter().position(|mode| words(parser, mode)),
+        false => Some(modes.len() - 1),
+    };
+    let Some(mode) = mode else {
+        return parser.expected_ref("a lock mode", parser.peek_token_ref());
+    };
+    let nowait = words(parser, &["nowait"]);
+    Ok(Some((Definition::Lock { tables, excludes_writers: mode >= 4, nowait }, mode)))
 }
 
 /// `{ALL | name, ...} {DEFERRED | IMMEDIATE}`

@@ -30,6 +30,7 @@ pub struct Statement {
     pub(crate) before: Option<usize>,
     pub(crate) kind: Kind,
     pub(crate) steps: Vec<Kind>,
+    pub(crate) lock_mode: Option<usize>,
     /// AS OF SYSTEM TIME.
     pub(crate) as_of: Option<Arc<str>>,
     /// Known if the statement was parsed from its text.
@@ -68,6 +69,7 @@ impl Statement {
             before: None,
             kind: Kind::Sql(ast),
             steps: Vec::new(),
+            lock_mode: None,
             as_of: None,
             fingerprint: None,
         }
@@ -123,6 +125,12 @@ impl Statement {
     #[must_use]
     pub fn steps(&self) -> &[Kind] {
         &self.steps
+    }
+
+    /// The mode of a LOCK TABLE in PostgreSQL's order, from 0 for ACCESS SHARE to 7 for ACCESS EXCLUSIVE.
+    #[must_use]
+    pub fn lock_mode(&self) -> Option<usize> {
+        self.lock_mode
     }
 
     /// What sqlparser made of it, if it did.

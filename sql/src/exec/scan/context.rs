@@ -64,6 +64,10 @@ impl Modes {
         *at = mode.max(*at);
     }
 
+    pub(crate) fn tables(&self) -> impl Iterator<Item = u64> {
+        self.tables.keys().copied()
+    }
+
     /// All scans take locks to write.
     pub(crate) fn for_writing(self) -> Self {
         Self { others: Some(RowLock::NoKeyUpdate), ..self }

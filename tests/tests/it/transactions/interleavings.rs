@@ -156,6 +156,38 @@ fn weaker_levels_behave_as_in_postgresql() {
 }
 
 #[test]
+fn table_locks_behave_as_in_postgresql() {
+    run_file("table_locks");
+}
+
+/// The table "Conflicting Lock Modes" of the PostgreSQL manual, with sessions on two nodes.
+#[test]
+fn table_lock_modes_conflict_as_in_postgresql() {
+    let modes = [
+        ("ACCESS SHARE", ".......X"),
+        ("ROW SHARE", "......XX"),
+        ("ROW EXCLUSIVE", "....XXXX"),
+        ("SHARE UPDATE EXCLUSIVE", "...XXXXX"),
+        ("SHARE", "..XX.XXX"),
+        ("SHARE ROW EXCLUSIVE", "..XXXXXX"),
+        ("EXCLUSIVE", ".XXXXXXX"),
+        ("ACCESS EXCLUSIVE", "XXXXXXXX"),
+    ];
+    let mut lines = vec!["option postgres\n1: CREATE TABLE t (k int)".to_owned()];
+    for (held, conflicts) in modes {
+        lines.push(format!("1: ROLLBACK; BEGIN; LOCK t IN {held} MODE"));
+        for ((wanted, _), cell) in modes.iter().zip(conflicts.chars()) {
+            let result = if cell == 'X' { "55P03" } else { "ok" };
+            lines
+                .push(format!("2: BEGIN; LOCK t IN {wanted} MODE NOWAIT => {result}\n2: ROLLBACK"));
+        }
+    }
+    let case = lines.join("\n");
+    let run = |world| run_case(world, &case, CommitProtocol::CommitWait);
+    assert_eq!(World::run_virtual(1, CostModel::default(), run), [""; 0]);
+}
+
+#[test]
 fn reads_survive_savepoints() {
     run_file("savepoints");
 }

@@ -1,4 +1,4 @@
-//! Distributed deadlock detection, for row locks, schema changes and advisory locks.
+//! Distributed deadlock detection, for schema changes and for row, table and advisory locks.
 //!
 //! A request that has to wait enters its node's [`registry`]. The node looks for a cycle among its
 //! own waits at once. While a wait lasts longer than [`PROBE_INTERVAL`], the node also runs
@@ -128,9 +128,11 @@ fn inspect(node: &Node, party: &Party, report: &mut Report) -> Vec<Party> {
             inspect_transaction(node, *txn, report)
         }
         Party::Session(id) => {
+            report.referrals.push((id.gateway, party.clone()));
             let Some(session) = node.sessions.get(*id) else { return Vec::new() };
+            report.referrals.extend(session.queued_at().into_iter().map(|it| (it, party.clone())));
             report.processes.push((party.clone(), session.process));
-            let running = session.transaction().filter(|_| session.awaited_lock().is_none());
+            let running = session.transaction().filter(|_| !session.is_waiting());
             Vec::from_iter(running.map(Party::Txn))
         }
         Party::Holders(wanted, waiter) => {
@@ -159,6 +161,6 @@ fn inspect_transaction(node: &Node, txn: TxnId, report: &mut Report) -> Vec<Part
     {
         report.idle.push((txn, active.meta.age));
     }
-    let waiting = session.filter(|it| it.awaited_lock().is_some()).map(|it| Party::Session(it.id));
+    let waiting = session.filter(|it| it.is_waiting()).map(|it| Party::Session(it.id));
     node.transactions.helpers_of(active.meta).into_iter().map(Party::Txn).chain(waiting).collect()
 }

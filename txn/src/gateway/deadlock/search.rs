@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use meridian_storage::{NodeId, TabletId};
 use serde::{Deserialize, Serialize};
 
-use crate::api::{AdvisoryLock, Age, SessionId, TxnId};
+use crate::api::{AdvisoryLock, Age, SessionId, TableMode, TxnId};
+use crate::gateway::table_locks::queue::Ticket;
 
 /// A vertex of the wait-for graph.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,6 +29,8 @@ pub(crate) enum Resource {
     /// The outcome of a prepared write, which a snapshot read needs.
     Commit(TabletId),
     Advisory(String),
+    /// A lock on the relation with this object id.
+    Table(u32, TableMode, Ticket),
 }
 
 /// A blocked request.
@@ -56,8 +59,8 @@ impl Edge {
     /// Whether this is the same wait as an earlier edge. A transaction sends a lock request again
     /// every few seconds, which gives it a new id.
     fn continues(&self, earlier: &Self) -> bool {
-        let is_resent = match (&self.from, &self.request, &earlier.request) {
-            (Party::Txn(_), Some(new), Some(old)) => {
+        let is_resent = match (&self.request, &earlier.request) {
+            (Some(new), Some(old)) if !matches!(new.resource, Resource::Advisory(_)) => {
                 new.resource == old.resource && new.is_queued == old.is_queued
             }
             _ => false,
@@ -174,13 +177,14 @@ impl Search {
         new.filter_map(|(id, (waiter, it))| Some((id, self.cycle_through(waiter, it)?))).collect()
     }
 
-    /// The shortest cycle that `request` has to break. A queued request breaks any cycle, because it
-    /// aborts nothing. Of a cycle without queued requests, the youngest gives up.
+    /// The shortest cycle that `request` has to break. The oldest queued request breaks a cycle,
+    /// because that aborts nothing. Of a cycle without queued requests, the youngest gives up.
     fn cycle_through(&self, waiter: &Party, request: &Request) -> Option<Vec<Edge>> {
         let may_follow = |edge: &&Edge| match &edge.request {
             own if edge.from == *waiter => edge.node == self.node && own.as_ref() == Some(request),
             Some(other) if !request.is_queued => !other.is_queued && other.age <= request.age,
-            _ => true,
+            Some(other) => !other.is_queued || other.age >= request.age,
+            None => true,
         };
         let (mut reached_by, mut next) = (BTreeMap::new(), VecDeque::from([waiter]));
         while !reached_by.contains_key(waiter) {
@@ -243,6 +247,9 @@ fn describe(cycle: &[Edge], processes: &BTreeMap<Party, i32>) -> String {
             let resource = match resource {
                 Resource::Lock(tablet) => format!("a lock in tablet {}", tablet.get()),
                 Resource::Commit(tablet) => format!("a commit in tablet {}", tablet.get()),
+                Resource::Table(relation, mode, _) => {
+                    format!("{} on relation {relation}", mode.name())
+                }
                 Resource::Advisory(key) => format!("advisory lock {key}"),
             };
             format!("{waiter} waits for {resource}; blocked by {next}.")

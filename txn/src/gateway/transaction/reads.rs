@@ -131,6 +131,14 @@ impl Transaction {
     pub async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<()> {
         read_range(self, range, Mode::Exclusive, wait, 0).await.map(drop)
     }
+
+    /// As [`Self::lock`], but other transactions can still read and lock the rows.
+    ///
+    /// # Errors
+    /// As for [`Self::lock`].
+    pub async fn lock_shared(&self, range: &KeyRange, wait: Wait) -> Result<()> {
+        read_range(self, range, Mode::Shared, wait, 0).await.map(drop)
+    }
 }
 
 /// Locks a range and reads its committed rows, in pages of `limit` rows. With a limit of 0, it only

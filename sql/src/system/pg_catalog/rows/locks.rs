@@ -9,7 +9,7 @@ use meridian_sql_catalog::codec::{root_of, table_of};
 use meridian_sql_catalog::{CatalogSnapshot, relation_oid};
 use meridian_sql_types::Value;
 use meridian_truetime::Timestamp;
-use meridian_txn::{AdvisoryClaim, FIRST_USER_TABLE, Lock, Mode, TxnId};
+use meridian_txn::{AdvisoryClaim, FIRST_USER_TABLE, Isolation, Lock, Mode, TxnId};
 
 use super::activity::{database_of, observer, time, xid};
 use super::{CatalogState, Definition, Row};
@@ -23,9 +23,13 @@ pub(crate) const RELATION: &str = "pg_locks";
 pub(crate) async fn rows(state: &CatalogState, definition: &Definition) -> Vec<Row> {
     let Some((observer, node)) = observer(state) else { return Vec::new() };
     let survey = observer.survey(node).await;
-    let locks = observer.locks(node, &survey).await;
     let view = View { definition, survey: &survey, databases: state.databases() };
-    let mut rows = view.relations(locks, &state.snapshot.unrecorded(), state.database_oid());
+    let mut rows = if node.concurrency().isolation == Isolation::Postgres {
+        view.table_locks()
+    } else {
+        let locks = observer.locks(node, &survey).await;
+        view.relations(locks, &state.snapshot.unrecorded(), state.database_oid())
+    };
     rows.extend(view.transactions());
     rows.extend(survey.sessions.values().filter_map(|it| view.virtual_transaction(it)));
     rows.extend(survey.activity.advisory.iter().filter_map(|it| view.advisory(it)));
@@ -66,6 +70,23 @@ impl View<'_> {
         ]);
         self.definition.set(&mut row, object);
         row
+    }
+
+    fn table_locks(&self) -> Vec<Row> {
+        // A lock is granted once no node has it queued.
+        let mut all: BTreeMap<_, Option<Timestamp>> = BTreeMap::new();
+        for claim in &self.survey.activity.tables {
+            let since = all.entry((claim.process, claim.relation, claim.mode)).or_default();
+            *since = since.or(claim.waits_since);
+        }
+        let rows = all.into_iter().map(|((pid, relation, mode), since)| {
+            let pid = Some(pid).filter(|it| *it != pid::NONE);
+            let database = self.session(pid).and_then(|it| database_of(it, &self.databases));
+            let object =
+                [("database", database.map(|it| it.0).into()), ("relation", relation.into())];
+            self.row(pid, ("relation", mode.name()), since, object)
+        });
+        rows.collect()
     }
 
     /// The tables and indexes in which transactions hold or want locks. `catalog` has only those of
