@@ -26,6 +26,9 @@ class Generator:
         self._random = random = Random(f"{seed} {number}")
         self.features = frozenset(features or random.sample(FEATURES, random.choice((1, 2, 3, 5))))
         self._kinds = [kind for kind in KINDS if kind.features <= self.features]
+        # Only in PostgreSQL does TRUNCATE hide the rows from an earlier snapshot.
+        truncates = any(kind.name == "truncate" for kind in self._kinds)
+        self._levels = ("READ COMMITTED",) if truncates else LEVELS
         self._savepoint_rate = random.choice((0, 0, 0.4))
         parent, child = random.choice(FAMILIES)
         key = random.randint(1, 3)
@@ -34,6 +37,8 @@ class Generator:
             "child": child,
             "referenced": "k" if parent == "item" else "u",
             "table": random.choice((parent, parent, child, f"[{parent}|{child}]")),
+            # PostgreSQL locks the referenced table even if the new row's foreign key is null.
+            "target": parent if "table_locks" in self.features else "<table>",
             "key": f"[{key}|{key}|<n>]",
         }
 
@@ -46,7 +51,7 @@ class Generator:
         random = self._random
         if random.random() < 0.2:
             return self._statements(name, 2)
-        steps = [Step(name, f"BEGIN ISOLATION LEVEL {random.choice(LEVELS)}")]
+        steps = [Step(name, f"BEGIN ISOLATION LEVEL {random.choice(self._levels)}")]
         for _ in range(random.randint(2, 4)):
             if random.random() < self._savepoint_rate:
                 steps.append(Step(name, "SAVEPOINT s", "savepoint"))

@@ -39,6 +39,8 @@ VALUES = {
     "mode": LOCK_MODE,
     "wait": "[||| NOWAIT| SKIP LOCKED]",
     "lock": "<mode><wait>",
+    "table_mode": "[ACCESS SHARE|ROW SHARE|ROW EXCLUSIVE|SHARE UPDATE EXCLUSIVE|SHARE"
+    "|SHARE ROW EXCLUSIVE|EXCLUSIVE|ACCESS EXCLUSIVE]",
     "first": "SELECT k FROM <table> WHERE <filter> ORDER BY k LIMIT 1",
 }
 
@@ -46,13 +48,13 @@ KINDS = (
     kind("select", "", "read", "SELECT [*|*|sum(a)] FROM <table>[| WHERE <some>]"),
     kind("update", "", "write", "UPDATE <table> SET <set> WHERE <some><returning>"),
     kind("increment", "", "write", "UPDATE <table> SET a = a + 1 WHERE k = <key> RETURNING *"),
-    kind("insert", "dml", "write", "INSERT INTO <table> (k, a, b) VALUES (<new>, <n>, <n>)"),
+    kind("insert", "dml", "write", "INSERT INTO <target> (k, a, b) VALUES (<new>, <n>, <n>)"),
     kind("delete", "dml", "write", "DELETE FROM <table> WHERE <some><returning>"),
     kind(
         "insert_select",
         "dml",
         "write",
-        "INSERT INTO <table> (k, a, b) SELECT <new>, sum(a), count(*) FROM <table>",
+        "INSERT INTO <target> (k, a, b) SELECT <new>, sum(a), count(*) FROM <table>",
     ),
     kind(
         "prepared",
@@ -149,7 +151,7 @@ KINDS = (
         "upsert",
         "upserts",
         "write",
-        "INSERT INTO <table> AS x (k, a, b) VALUES ([4|<key>], <n>, 1) ON CONFLICT (k) DO"
+        "INSERT INTO <target> AS x (k, a, b) VALUES ([4|<key>], <n>, 1) ON CONFLICT (k) DO"
         " [NOTHING|UPDATE SET a = x.a + excluded.a[| WHERE x.a < 2]] RETURNING *",
     ),
     kind(
@@ -160,6 +162,13 @@ KINDS = (
         " [NOTHING|UPDATE SET a = tag.a + 1] RETURNING *",
     ),
     kind("update_key", "keys", "write", "UPDATE <table> SET k = <new> WHERE <one><returning>"),
+    kind(
+        "lock_table",
+        "table_locks",
+        "write",
+        "LOCK TABLE [<table>|<table>|<parent>, <child>] IN <table_mode> MODE[||| NOWAIT]",
+    ),
+    kind("truncate", "table_locks dml", "write", "TRUNCATE [<child>|<parent> CASCADE]"),
 )
 
 FEATURES = sorted({feature for each in KINDS for feature in each.features})

@@ -11,7 +11,7 @@ from ..chain import UNDECIDED, Run
 from ..connection import HANG_SECONDS
 from ..dialect import agree
 from ..model import DEADLOCK, Event, Failure, History, Result, Step
-from .differences import KNOWN, Difference, may_reuse_key
+from .differences import KNOWN, Difference, has_waited_for_replaced_row
 from .final_state import check_integrity, read_tables
 from .server import Server
 
@@ -117,7 +117,7 @@ class Lockstep:
     def _settle_reference(self, before: Waits) -> Waits:
         waits = settled_waits(self._reference)
         woken = {name for name in before if before[name] != waits.get(name)}
-        if woken and len(before) > max(1, len(deadlocked(before))):
+        if woken and len(before) > (2 if deadlocked(before) else 1):
             self._doubt = "several statements waited, and may have continued in any order"
         return waits
 
@@ -169,7 +169,7 @@ class Lockstep:
         running = [step for step, _ in self._started.values()]
         differences = list(self._differences())
         for difference in differences:
-            if cause := difference.known_cause(running):
+            if cause := difference.known_cause(running, self.run.events):
                 raise Failure(KNOWN, f"{cause}; {difference}")
         if differences:
             raise self._verdict(differences[-1].kind, str(differences[-1]))
@@ -177,6 +177,6 @@ class Lockstep:
     def _verdict(self, kind: str, detail: str) -> Failure:
         if self._doubt:
             return Failure(UNDECIDED, f"{self._doubt}; {detail}")
-        if may_reuse_key(self.run.events):
-            return Failure(KNOWN, f"a new row may have taken a deleted row's place; {detail}")
+        if has_waited_for_replaced_row(self.run.events):
+            return Failure(KNOWN, f"to a waiter, a replaced row looks updated; {detail}")
         return Failure(kind, detail)
