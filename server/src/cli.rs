@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures::future::Either;
-use meridian_server_harness::simulation::Concurrency;
 
 pub use crate::address::{Address, HttpAddress};
 use crate::commands::decommission::DecommissionArgs;
@@ -15,11 +14,11 @@ use crate::commands::lab::calibrate::CalibrateArgs;
 use crate::commands::lab::check::{CheckArgs, CheckLevels};
 use crate::commands::lab::compare::{ClientArgs, CompareArgs};
 use crate::commands::lab::run::{OneArgs, RunArgs};
-use crate::commands::lab::trace::TraceArgs;
+use crate::commands::lab::trace::{self, TraceArgs};
 use crate::commands::recover::RepairCommand;
 use crate::commands::setup::add::AddArgs;
 use crate::commands::setup::init::InitArgs;
-use crate::commands::sim::SimArgs;
+use crate::commands::sim::{SimArgs, SimOptions};
 pub use crate::commands::status::StatusArgs;
 use crate::commands::workload::WorkloadCommand;
 pub use crate::concurrency_args::ConcurrencyArgs;
@@ -156,10 +155,10 @@ pub struct Invocation {
     pub clock_offset: Duration,
     /// The further options of `lab compare`.
     pub clients: ClientArgs,
-    /// The further options of `demo` and `start`.
+    /// The further options of `demo`, `init`, `start` and `lab trace`.
     pub concurrency: ConcurrencyArgs,
     /// The further options of `sim`.
-    pub sim: Concurrency,
+    pub sim: SimOptions,
     /// The further options of `lab check`.
     pub check: CheckLevels,
 }
@@ -179,22 +178,26 @@ impl Invocation {
             let about = node.get_about().cloned().unwrap_or_default();
             RepairCommand::augment_subcommands(node).about(about)
         };
-        let matches = ConcurrencyArgs::augment_args(Cli::command())
-            .mut_subcommands(|it| match it.get_name() {
-                "demo" | "start" => ConcurrencyArgs::augment_args(it),
-                "sim" => Concurrency::augment_args(it),
-                _ => it,
-            })
-            .mut_subcommand("node", with_repairs)
-            .mut_subcommand("start", |start| start.arg(offset))
-            .mut_subcommand("lab", |lab| {
-                lab.mut_subcommands(|it| match it.get_name() {
-                    "compare" => ClientArgs::augment_args(it),
-                    "check" => CheckLevels::augment(it),
+        let matches =
+            ConcurrencyArgs::augment_args(ConcurrencyArgs::accept_presets(Cli::command()))
+                .mut_subcommands(|it| match it.get_name() {
+                    "demo" => ConcurrencyArgs::augment_args(ConcurrencyArgs::accept_presets(it)),
+                    "init" => ConcurrencyArgs::accept_presets(it),
+                    "start" => ConcurrencyArgs::augment_args(it),
+                    "sim" => SimOptions::augment(it),
                     _ => it,
                 })
-            })
-            .get_matches();
+                .mut_subcommand("node", with_repairs)
+                .mut_subcommand("start", |start| start.arg(offset))
+                .mut_subcommand("lab", |lab| {
+                    lab.mut_subcommands(|it| match it.get_name() {
+                        "compare" => ClientArgs::augment_args(it),
+                        "check" => CheckLevels::augment(it),
+                        "trace" => trace::augment(it),
+                        _ => it,
+                    })
+                })
+                .get_matches();
         let compare =
             matches.subcommand_matches("lab").and_then(|lab| lab.subcommand_matches("compare"));
         let clients = compare.map(|compare| {
@@ -218,10 +221,11 @@ impl Invocation {
         let clock_offset =
             matches.subcommand_matches("start").and_then(|start| start.get_one("clock-offset"));
         let cluster = match matches.subcommand() {
-            Some(("demo" | "start", own)) => own,
+            Some(("demo" | "init" | "start", own)) => own,
+            Some(("lab", lab)) => lab.subcommand_matches("trace").unwrap_or(&matches),
             _ => &matches,
         };
-        let sim = matches.subcommand_matches("sim").map(Concurrency::from_arg_matches);
+        let sim = matches.subcommand_matches("sim").map(SimOptions::from_matches);
         let check =
             matches.subcommand_matches("lab").and_then(|lab| lab.subcommand_matches("check"));
         Self {
@@ -230,7 +234,7 @@ impl Invocation {
             clients: clients.unwrap_or_default(),
             sim: sim.transpose().unwrap_or_else(|error| error.exit()).unwrap_or_default(),
             check: check.map(CheckLevels::from_matches).unwrap_or_default(),
-            concurrency: ConcurrencyArgs::from_arg_matches(cluster)
+            concurrency: ConcurrencyArgs::from_matches(cluster)
                 .unwrap_or_else(|error| error.exit()),
         }
     }

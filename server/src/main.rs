@@ -17,10 +17,9 @@ use meridian_server::commands::lab::run::{self, OneArgs, SweepError};
 use meridian_server::commands::lab::trace::{self, TraceError};
 use meridian_server::commands::lab::{compare, list};
 use meridian_server::commands::setup::{add, init};
-use meridian_server::commands::sim::{self, SimArgs};
+use meridian_server::commands::sim::{self, SimArgs, SimOptions};
 use meridian_server::commands::workload::{self, WorkloadCommand};
 use meridian_server::commands::{demo, recover, start, status};
-use meridian_server_harness::simulation::Concurrency;
 use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
@@ -50,7 +49,8 @@ fn run_command(invocation: Invocation) -> Result<(), Failure> {
     };
     match command {
         Command::Demo(args) => run_demo(*args, concurrency),
-        Command::Init(args) => {
+        Command::Init(mut args) => {
+            args.concurrency = concurrency;
             init::run(&args).map_err(|error| Failure::new(error, None::<String>))
         }
         Command::Start(args) => run_start(args, clock_offset, concurrency),
@@ -59,14 +59,18 @@ fn run_command(invocation: Invocation) -> Result<(), Failure> {
         }
         Command::Node(NodeCommand::Decommission(args)) => run_node_command(decommission::run(args)),
         Command::Status(args) => run_status(args),
-        Command::Sim(args) => run_sim(&args, sim),
+        Command::Sim(args) => run_sim(&args, &sim),
         Command::Lab(LabCommand::Check(args)) => run_check(*args, check),
         Command::Lab(LabCommand::List) => {
             list::list().map_err(|error| Failure::new(error, None::<String>))
         }
         Command::Lab(LabCommand::Run(args)) => run_sweep(run::run(args)),
         Command::Lab(LabCommand::Compare(args)) => run_sweep(compare::run_with(*args, clients)),
-        Command::Lab(LabCommand::Trace(args)) => run_trace(move || trace::run(&args)),
+        Command::Lab(LabCommand::Trace(args)) => {
+            let mut options = meridian_txn::ConcurrencyOptions::default();
+            concurrency.apply(&mut options).map_err(|why| Failure::new(why, None::<String>))?;
+            run_trace(move || trace::run_with(&args, options))
+        }
         Command::Lab(LabCommand::TraceCopy) => run_trace(trace::run_on_copy),
         Command::Lab(LabCommand::Calibrate(args)) => run_calibrate(args),
         Command::Lab(LabCommand::One(args)) => run_one(args),
@@ -90,7 +94,7 @@ impl Failure {
 fn run_demo(args: DemoArgs, concurrency: ConcurrencyArgs) -> Result<(), Failure> {
     log_to_stderr(args.log.as_deref())?;
     let mut options = args.run_options();
-    concurrency.apply(&mut options.concurrency);
+    concurrency.apply(&mut options.concurrency).map_err(|why| Failure::new(why, None::<String>))?;
     let config = DemoConfig::from_args(args).map_err(|error| Failure::new(&error, error.hint()))?;
     serve(|computing| demo::run_with(config, options, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
@@ -107,7 +111,7 @@ fn run_start(
     if let Some(http) = &args.http {
         config.http = http.address().map(ToString::to_string);
     }
-    concurrency.apply(&mut options.concurrency);
+    concurrency.apply(&mut options.concurrency).map_err(|why| Failure::new(why, None::<String>))?;
     (options.join, options.clock_offset) =
         (args.join.as_ref().map(ToString::to_string), clock_offset);
     serve(|computing| start::run_with(config, options, computing))?
@@ -132,9 +136,9 @@ fn run_node_command(
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
-fn run_sim(args: &SimArgs, concurrency: Concurrency) -> Result<(), Failure> {
+fn run_sim(args: &SimArgs, options: &SimOptions) -> Result<(), Failure> {
     log_if_asked()?;
-    sim::run_with(args, concurrency).map_err(|error| Failure::new(error, None::<String>))
+    sim::run_with(args, options).map_err(|error| Failure::new(error, None::<String>))
 }
 
 fn run_check(args: CheckArgs, levels: CheckLevels) -> Result<(), Failure> {

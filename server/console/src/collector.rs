@@ -10,7 +10,7 @@ use std::sync::Arc;
 use meridian_server_node::monitoring::LocalNodes;
 use meridian_truetime::events::{AbortCause, Event, Observer, Phase, StorageFile};
 use meridian_truetime::{Env, EnvironmentExt, World};
-use meridian_txn::CommitProtocol;
+use meridian_txn::{CommitProtocol, Protocol};
 use metrics::{
     Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram, with_local_recorder,
@@ -27,7 +27,7 @@ const BUCKETS: [f64; 22] = [
 
 /// Collects the events of the nodes in one process.
 pub struct Collector {
-    protocol: CommitProtocol,
+    protocol: Protocol,
     nodes: BTreeMap<u64, NodeSeries>,
     prometheus: PrometheusHandle,
     load: LoadHistory,
@@ -51,25 +51,36 @@ struct CommitSeries {
 }
 
 /// The phases that a cluster's transactions have, in the order of time.
-fn phases_of(protocol: CommitProtocol) -> &'static [Phase] {
+fn phases_of(protocol: Protocol) -> &'static [Phase] {
     use Phase::{
         CommitWait, EpochWait, Execute, Locks, Network, Prepare, RemoteReads, Replicate,
         ScheduleWait, Statements,
     };
-    if protocol.has_leaders() {
+    if protocol.mechanisms().is_some() {
         &[Statements, Locks, Network, Prepare, Replicate, CommitWait]
     } else {
         &[Statements, Network, EpochWait, Replicate, ScheduleWait, RemoteReads, Execute]
     }
 }
 
+/// The protocols that sessions can choose in a cluster with this default.
+pub(crate) fn session_protocols(default: Protocol) -> impl Iterator<Item = Protocol> {
+    Protocol::ALL.iter().copied().filter(move |it| default.can_switch_to(*it))
+}
+
 impl Collector {
+    /// [`Self::install_for`] with a [`CommitProtocol`].
+    #[must_use]
+    pub fn install(world: &World, nodes: &[u64], protocol: CommitProtocol) -> Arc<Self> {
+        Self::install_for(world, nodes, protocol.into())
+    }
+
     /// Observes the `nodes` of a world, whose default commit protocol is `protocol`.
     ///
     /// # Panics
     /// Never: the buckets are not empty.
     #[must_use]
-    pub fn install(world: &World, nodes: &[u64], protocol: CommitProtocol) -> Arc<Self> {
+    pub fn install_for(world: &World, nodes: &[u64], protocol: Protocol) -> Arc<Self> {
         let builder = PrometheusBuilder::new().set_buckets(&BUCKETS).expect("there are buckets");
         let recorder = builder.build_recorder();
         let nodes = with_local_recorder(&recorder, || {
@@ -88,7 +99,7 @@ impl Collector {
         self.prometheus.render()
     }
 
-    pub(crate) fn protocol(&self) -> CommitProtocol {
+    pub(crate) fn protocol(&self) -> Protocol {
         self.protocol
     }
 
@@ -154,12 +165,8 @@ fn describe() {
 }
 
 impl NodeSeries {
-    fn register(node: u64, default: CommitProtocol) -> Self {
+    fn register(node: u64, default: Protocol) -> Self {
         let node = node.to_string();
-        let protocols: &[CommitProtocol] = match default.has_leaders() {
-            true => &[CommitProtocol::CommitWait, CommitProtocol::TwoPhase],
-            false => &[default],
-        };
         let aborts = |cause: &AbortCause| {
             let series =
                 counter!("meridian_aborts_total", "node" => node.clone(), "cause" => cause.name());
@@ -171,7 +178,9 @@ impl NodeSeries {
         };
         let labels = [("node", node.clone())];
         Self {
-            commits: protocols.iter().map(|it| CommitSeries::register(&node, *it)).collect(),
+            commits: session_protocols(default)
+                .map(|it| CommitSeries::register(&node, it))
+                .collect(),
             aborts: AbortCause::ALL.iter().map(aborts).collect(),
             syncs: StorageFile::ALL.iter().map(syncs).collect(),
             lock_waits: histogram!("meridian_lock_wait_seconds", &labels),
@@ -182,7 +191,7 @@ impl NodeSeries {
 }
 
 impl CommitSeries {
-    fn register(node: &str, protocol: CommitProtocol) -> Self {
+    fn register(node: &str, protocol: Protocol) -> Self {
         let labels = [("node", node.to_owned()), ("protocol", protocol.name().to_owned())];
         let phase = |phase: &Phase| {
             let labels = [&labels[..], &[("phase", phase.name().to_owned())]].concat();

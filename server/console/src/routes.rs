@@ -11,8 +11,10 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use futures::future::{FutureExt, select_ok};
 use meridian_truetime::EnvironmentExt;
+use meridian_txn::Protocol;
 use serde_json::{Value, json};
 
+use crate::collector::session_protocols;
 use crate::demo::{Control, Demo, Executed, Status, TraceRequest};
 use crate::error::HttpError;
 use crate::guard::{self, Guard};
@@ -29,9 +31,11 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 const READY_REUSE: Duration = Duration::from_millis(500);
 
 pub(crate) fn router(shared: Shared, demo: Option<Arc<Demo>>, guard: Guard) -> Router {
+    let protocol = shared.collector.protocol();
     let about = Json(json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "protocol": shared.collector.protocol().name(),
+        "protocol": protocol.name(),
+        "protocols": session_protocols(protocol).map(Protocol::name).collect::<Vec<_>>(),
         "is_demo": demo.is_some(),
         "local_nodes": shared.nodes.local_nodes().iter().map(|it| it.number).collect::<Vec<_>>(),
     }));

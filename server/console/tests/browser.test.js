@@ -97,6 +97,29 @@ test("Calvin has its own phases, sequencers and trace", async (t) => {
   assert.deepEqual(problems, []);
 });
 
+for (const [protocol, name, reversed] of [
+  ["parallel_commit", "parallel commit", /^0 of [3-9]/],
+  ["hlc", "hybrid clocks", /^[1-9]/],
+  ["oracle", "timestamp oracle", /^0 of [3-9]/],
+]) {
+  test(`${protocol} has its own pairs and trace`, async (t) => {
+    const { page, problems } = await openDemo(t, "--protocol", protocol);
+    await shows(page, name);
+    await operate(page, "link", "Causality");
+    await shows(page, "A is written at");
+    await operate(page, "button", "Skew the clocks");
+    await operate(page, "button", "Start workload");
+    await page.locator(`[data-protocol="${protocol}"]`, { hasText: reversed }).waitFor();
+    await operate(page, "link", "Transaction");
+    await operate(page, "button", "Trace");
+    await page
+      .getByRole("img", { name: "Waterfall" })
+      .getByText(/^prepare, /)
+      .waitFor();
+    assert.deepEqual(problems, []);
+  });
+}
+
 test("names of regions and tables stay text", async (t) => {
   const [region, table] = ["<img src=x>'s", "<script>x</script>"];
   const folder = mkdtempSync(join(tmpdir(), "meridian-"));

@@ -26,6 +26,9 @@ const NAMES = {
   commit_wait: "commit wait",
   two_phase: "plain 2PC",
   calvin: "Calvin",
+  optimistic: "optimistic control",
+  hlc: "hybrid clocks",
+  oracle: "timestamp oracle",
   replicate: "replication",
 };
 

@@ -80,15 +80,17 @@ export const workloadButton = (app, chosen) => {
 
 /** Chooses the protocol of the console's workloads and traces. @type {(app: App) => Component} */
 export const protocolChoice = (app) => {
-  if (app.about.protocol === "calvin") {
+  if (app.about.protocols.length === 1) {
     return {
-      element: note("The protocol is Calvin, which is chosen when a cluster is created."),
+      element: note(
+        `Protocol: ${label(app.about.protocol)}. It was fixed when the cluster was created.`,
+      ),
       update() {},
     };
   }
   let pending = 0;
   const element = html("fieldset", {}, html("legend", {}, "Protocol"));
-  const radios = ["commit_wait", "two_phase"].map((protocol) => {
+  const radios = app.about.protocols.map((protocol) => {
     const radio = html("input", { type: "radio", name: "protocol", value: protocol });
     radio.addEventListener("change", async () => {
       pending++;

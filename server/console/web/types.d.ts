@@ -3,6 +3,8 @@
 export interface About {
   version: string;
   protocol: string;
+  /** The protocols that sessions can choose. */
+  protocols: string[];
   is_demo: boolean;
   local_nodes: number[];
 }

@@ -44,10 +44,11 @@ pub async fn run_with(
     }
     let own = config.own().into_iter().flat_map(|own| [Some(&own.address), own.sql.as_ref()]);
     let listener = own.flatten().fold(listener, |listener, address| listener.also_named(address));
-    let (number, protocol) = (config.id.get(), config.protocol);
+    let number = config.id.get();
+    let protocol = options.concurrency.protocol.unwrap_or(config.protocol.into());
     process::run_with(config, options, computing, |monitored| {
         let Monitored { world, nodes, security, stopping, .. } = monitored;
-        let collector = Collector::install(&world, &[number], protocol);
+        let collector = Collector::install_for(&world, &[number], protocol);
         Some(Console::of_node(&world, collector, nodes, security).start(listener, stopping))
     })
     .await

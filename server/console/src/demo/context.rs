@@ -11,7 +11,7 @@ use meridian_server_harness::clients::in_process::InProcessSession;
 use meridian_server_node::cluster::Cluster;
 use meridian_server_node::monitoring::LocalNodes;
 use meridian_truetime::{Env, EnvironmentExt};
-use meridian_txn::CommitProtocol;
+use meridian_txn::Protocol;
 use serde::{Serialize, Serializer};
 
 use crate::error::HttpError;
@@ -33,7 +33,7 @@ pub(super) struct DemoContext {
 pub(crate) struct Status {
     /// The commit protocol of the workload's sessions.
     #[serde(serialize_with = "protocol_name")]
-    pub(super) protocol: CommitProtocol,
+    pub(super) protocol: Protocol,
     pub(super) workload: Option<&'static str>,
     /// Whether the workload's tables are ready.
     pub(super) is_running: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Executed {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn protocol_name<S: Serializer>(protocol: &CommitProtocol, to: S) -> Result<S::Ok, S::Error> {
+fn protocol_name<S: Serializer>(protocol: &Protocol, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(protocol.name())
 }
 
@@ -79,7 +79,7 @@ impl Status {
 
 impl DemoContext {
     pub fn new(cluster: Arc<Cluster>, env: Env) -> Self {
-        let status = Status { protocol: cluster.options().protocol, ..Status::default() };
+        let status = Status { protocol: cluster.preset(), ..Status::default() };
         Self { cluster, env, status: Mutex::new(status) }
     }
 
@@ -143,7 +143,7 @@ impl DemoContext {
     pub async fn session(
         &self,
         node: u64,
-        protocol: CommitProtocol,
+        protocol: Protocol,
     ) -> Result<InProcessSession, ClientError> {
         let mut session =
             InProcessSession::open(&self.cluster, node, Arc::clone(&self.env), TIMEOUT)?;
@@ -159,6 +159,6 @@ impl DemoContext {
     }
 }
 
-pub(super) fn set_protocol(protocol: CommitProtocol) -> String {
+pub(super) fn set_protocol(protocol: Protocol) -> String {
     format!("SET meridian.commit_protocol = '{}'", protocol.name())
 }

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use meridian_txn::CommitProtocol;
+use meridian_server_node::options::preset;
+use meridian_txn::Protocol;
 use serde::{Deserialize, Deserializer};
 
 use super::context::set_protocol;
@@ -18,7 +19,7 @@ pub(crate) enum Control {
     StopWorkload,
     SetProtocol {
         #[serde(deserialize_with = "protocol_named")]
-        protocol: CommitProtocol,
+        protocol: Protocol,
     },
     SetClocks {
         clocks: Vec<ClockChange>,
@@ -57,9 +58,8 @@ pub(crate) enum Place {
     Region(String),
 }
 
-fn protocol_named<'de, D: Deserializer<'de>>(from: D) -> Result<CommitProtocol, D::Error> {
-    CommitProtocol::named(&String::deserialize(from)?)
-        .ok_or_else(|| serde::de::Error::custom("expected commit_wait, two_phase or calvin"))
+fn protocol_named<'de, D: Deserializer<'de>>(from: D) -> Result<Protocol, D::Error> {
+    preset(&String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
 
 /// As a SQL literal.

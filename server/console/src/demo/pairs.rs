@@ -1,4 +1,4 @@
-//! The workload `pairs`, under each of the cluster's protocols in turn. The lab's module
+//! The workload `pairs`, with and without commit wait if the cluster has both. The lab's module
 //! [`pairs`](meridian_server_harness::experiment::pairs) explains when a pair is reversed.
 
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use meridian_lab::ClientError;
 use meridian_server_harness::experiment::pairs::Pair;
 use meridian_truetime::{ClockSettings, EnvironmentExt};
-use meridian_txn::CommitProtocol;
+use meridian_txn::Protocol;
 
 use super::context::{DemoContext, PairCounts};
 use super::tables::Setup;
@@ -31,16 +31,16 @@ pub(super) async fn run(context: &DemoContext) -> Result<(), ClientError> {
             None,
         );
     }
-    let protocols = match context.cluster.options().protocol {
-        CommitProtocol::Calvin => vec![CommitProtocol::Calvin],
-        _ => vec![CommitProtocol::TwoPhase, CommitProtocol::CommitWait],
+    let protocols = match context.cluster.preset() {
+        Protocol::TwoPhase => vec![Protocol::TwoPhase, Protocol::CommitWait],
+        own if own.can_switch_to(Protocol::TwoPhase) => vec![Protocol::TwoPhase, own],
+        own => vec![own],
     };
     let mut counted_under = None;
     loop {
         let before = clocks(context, nodes);
         if counted_under.replace(before) != Some(before) {
-            let empty =
-                |it: &CommitProtocol| PairCounts { protocol: it.name(), ..Default::default() };
+            let empty = |it: &Protocol| PairCounts { protocol: it.name(), ..Default::default() };
             let mut status = context.status();
             (status.is_running, status.pair_nodes) = (true, Some(nodes));
             status.pairs = protocols.iter().map(empty).collect();
@@ -67,7 +67,7 @@ fn clocks(context: &DemoContext, nodes: [u64; 2]) -> [Option<ClockSettings>; 2] 
 async fn one_pair(
     context: &DemoContext,
     nodes: [u64; 2],
-    protocol: CommitProtocol,
+    protocol: Protocol,
 ) -> Result<(f64, bool), ClientError> {
     // New sessions carry no timestamp from one tablet to the other.
     let mut first = context.session(nodes[0], protocol).await?;

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use axum::http::StatusCode;
 use meridian_server_harness::experiment::cluster_copy::ClusterCopy;
 use meridian_server_node::cluster::Cluster;
-use meridian_txn::CommitProtocol;
+use meridian_txn::Protocol;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -29,7 +29,7 @@ impl TraceRequest {
     pub(super) fn copy_of(
         &self,
         cluster: &Cluster,
-        protocol: CommitProtocol,
+        protocol: Protocol,
     ) -> Result<ClusterCopy, HttpError> {
         if !(1..=MAX_PARTICIPANTS).contains(&self.participants) {
             return Err(HttpError::invalid(format!(
@@ -42,7 +42,7 @@ impl TraceRequest {
         let node = node.ok_or_else(|| {
             HttpError::invalid(format!("there is no node in a region {:?}", self.region))
         })?;
-        Ok(ClusterCopy::of(cluster, protocol, self.participants, node.region))
+        Ok(ClusterCopy::with_preset(cluster, protocol, self.participants, node.region))
     }
 }
 

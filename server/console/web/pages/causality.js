@@ -8,6 +8,15 @@ import { longestRoundTrip, nodeName } from "../topology.js";
 
 /** @import { App, ClockChange, Cluster, Page, PairCounts } from "../types" */
 
+/** For the clusters that have only one protocol. @type {Record<string, string>} */
+const EXPLANATIONS = {
+  calvin:
+    "Calvin takes its order from its log, so no skew reverses a pair. Start the demo with another protocol to see plain 2PC do so.",
+  hlc: "Hybrid clocks order A before B only if a message has carried A's timestamp to B's node. A read that starts after both still sees both; a concurrent read or one in the past may not.",
+  oracle:
+    "Both timestamps come from one node, so no skew reverses a pair. Each commit pays a round trip to that node.",
+};
+
 /**
  * Clocks that stay within their bound, but differ by more than a commit at `ahead` takes.
  * @type {(cluster: Cluster, ahead: number | undefined) => ClockChange[]}
@@ -89,9 +98,8 @@ export const causalityPage = (app) => {
     html("div", { class: "columns" }),
   ];
   const why =
-    app.about.protocol === "calvin"
-      ? "Calvin takes its order from its log, so no skew reverses a pair. Start the demo with another protocol to see plain 2PC do so."
-      : "Plain 2PC acknowledges A while its timestamp is still in the future of B's clock. Commit wait holds A until every correct clock has passed it.";
+    EXPLANATIONS[app.about.protocol] ??
+    "Plain 2PC acknowledges A while its timestamp is still in the future of B's clock. Commit wait holds A until every correct clock has passed it.";
   const steps = html(
     "div",
     { class: "stack" },

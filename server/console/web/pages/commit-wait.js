@@ -66,6 +66,10 @@ const verdict = (protocol, wait, replication) => {
     return "Calvin orders transactions by its log, so ε costs nothing. It waits for its epoch and for the other regions' batches instead.";
   if (protocol === "two_phase")
     return "Plain 2PC does not wait, so ε costs nothing. The Causality page shows what it gives up.";
+  if (protocol === "hlc")
+    return "Hybrid clocks do not wait, so ε costs a commit nothing. A read restarts if it meets a write up to 2ε after its timestamp.";
+  if (protocol === "oracle")
+    return "A commit asks the oracle for its timestamp instead of waiting. That costs a round trip, whatever ε is.";
   return wait <= replication
     ? `The wait ends before replication does, so it is free. Latency starts to rise at ε = ${millis(replication / 2)}.`
     : `The wait outlasts replication by ${millis(wait - replication)}. Each further millisecond of ε costs two.`;
@@ -95,13 +99,13 @@ const latencyByEpsilon = (app, slider) => {
     xLabel: "ε (ms)",
     height: 210,
   });
-  const protocols = app.about.protocol === "calvin" ? ["calvin"] : ["commit_wait", "two_phase"];
+  const { protocols } = app.about;
   /** The latencies by ε, for each protocol. @type {Map<number, number>[]} */
   const points = protocols.map(() => new Map());
   /** @type {import("../chart.js").Series[]} */
   const series = protocols.map((it, i) => ({
     label: label(it),
-    color: i ? "good" : "commit-wait",
+    color: ["commit-wait", "good", "prepare", "replicate"][i] ?? "text",
     kind: "points",
   }));
   const hasBound = protocols.includes("commit_wait");

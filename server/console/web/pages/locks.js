@@ -41,7 +41,9 @@ export const locksPage = (app) => {
   const summary =
     app.about.protocol === "calvin"
       ? "Under Calvin, sessions take no locks and never wait for each other. A conflict makes the later commit fail instead."
-      : `A transaction waits for a lock that another one holds. In a deadlock, the youngest is aborted.${app.about.is_demo ? " The workload transfers, on the Load page, has such conflicts." : ""}`;
+      : app.about.protocol === "optimistic"
+        ? "An optimistic transaction locks rows only while it commits, and a conflict makes the later commit fail. After three failed attempts, a session uses locks."
+        : `A transaction waits for a lock that another one holds. In a deadlock, the youngest is aborted.${app.about.is_demo ? " The workload transfers, on the Load page, has such conflicts." : ""}`;
   return {
     routes: ["locks"],
     element: page(

@@ -6,7 +6,9 @@ use std::time::Duration;
 use meridian_replication::net::Registry;
 use meridian_storage::{NodeId, Storage};
 use meridian_truetime::{Env, EnvironmentExt};
-use meridian_txn::{Contact, Membership, MembershipOptions, Node, NodeState, TxnError};
+use meridian_txn::{
+    Contact, EngineSettings, Membership, MembershipOptions, Node, NodeState, TxnError,
+};
 
 use super::{Cluster, ClusterError, Slot};
 use crate::options::NodeConfig;
@@ -40,7 +42,8 @@ impl Cluster {
         let running = self.running().into_iter().filter(|(number, _)| !self.is_removed(*number));
         let seeds: Vec<NodeId> = running.map(|(_, node)| node.id()).collect();
         for seed in seeds {
-            let engine = self.calvin().map(Into::into).unwrap_or_default();
+            let engine =
+                self.calvin().map_or_else(|| EngineSettings::of(self.preset()), Into::into);
             joined =
                 meridian_txn::join(&*transport, seed, region, Contact::default(), engine).await;
             if matches!(joined, Ok(_) | Err(TxnError::Refused { .. })) {

@@ -28,7 +28,7 @@ use meridian_truetime::{
 };
 use meridian_txn::{
     CalvinOptions, CommitProtocol, ConcurrencyOptions, Member, Membership, Node, NodeOptions,
-    PlacementChange, Policy, Safeguards, Sequencers, SplitOptions, TxnError,
+    PlacementChange, Policy, Protocol, Safeguards, Sequencers, SplitOptions, TxnError,
 };
 
 use crate::options::{DataPlace, NodeConfig};
@@ -95,7 +95,7 @@ pub struct NodeSettings {
     pub policy: Policy,
     /// Whether nodes check each other's folders and clocks.
     pub safeguards: Safeguards,
-    /// The isolation levels and the lock policy.
+    /// The isolation levels, the lock policy, and a protocol that overrides that of the options.
     pub concurrency: ConcurrencyOptions,
 }
 
@@ -276,10 +276,11 @@ impl Cluster {
     /// [`ClusterError`].
     pub async fn start_with(
         world: World,
-        options: ClusterOptions,
+        mut options: ClusterOptions,
         settings: NodeSettings,
     ) -> Result<Arc<Self>, ClusterError> {
         let NodeSettings { policy, safeguards, concurrency } = settings;
+        options.protocol = concurrency.protocol.map_or(options.protocol, Into::into);
         let network = SimulatedNetwork::new(&world, options.topology.clone());
         let mut slots = BTreeMap::new();
         for place in &options.nodes {
@@ -377,6 +378,12 @@ impl Cluster {
     #[must_use]
     pub fn concurrency(&self) -> ConcurrencyOptions {
         self.concurrency
+    }
+
+    /// The protocol of sessions that choose none.
+    #[must_use]
+    pub fn preset(&self) -> Protocol {
+        self.concurrency.protocol.unwrap_or(self.options.protocol.into())
     }
 
     /// The world that the cluster lives in.

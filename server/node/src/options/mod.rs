@@ -7,7 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_truetime::MAX_EPSILON;
-use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, LockPolicy};
+use meridian_txn::{
+    CommitMethod, CommitProtocol, ConcurrencyMethod, ConcurrencyOptions, Isolation, LockPolicy,
+    Protocol, TimestampSource,
+};
 
 /// Where a cluster's data is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,13 +40,45 @@ pub fn fresh_seed() -> u64 {
     RandomState::new().hash_one(())
 }
 
-/// Parses the name of a protocol.
+/// Parses the name of a [`CommitProtocol`]. Its successor is [`preset`].
 ///
 /// # Errors
 /// A message that lists the valid names.
 pub fn protocol(name: &str) -> Result<CommitProtocol, String> {
     CommitProtocol::named(name)
         .ok_or_else(|| "expected commit_wait, two_phase or calvin".to_owned())
+}
+
+/// Parses the name of a protocol.
+///
+/// # Errors
+/// A message that lists the valid names.
+pub fn preset(name: &str) -> Result<Protocol, String> {
+    one_of(Protocol::ALL, Protocol::name, name)
+}
+
+/// Parses the setting `timestamps`.
+///
+/// # Errors
+/// A message that lists the valid names.
+pub fn timestamps(name: &str) -> Result<TimestampSource, String> {
+    one_of(TimestampSource::ALL, TimestampSource::name, name)
+}
+
+/// Parses the setting `concurrency`.
+///
+/// # Errors
+/// A message that lists the valid names.
+pub fn concurrency_method(name: &str) -> Result<ConcurrencyMethod, String> {
+    one_of(ConcurrencyMethod::ALL, ConcurrencyMethod::name, name)
+}
+
+/// Parses the setting `commit`.
+///
+/// # Errors
+/// A message that lists the valid names.
+pub fn commit_method(name: &str) -> Result<CommitMethod, String> {
+    one_of(CommitMethod::ALL, CommitMethod::name, name)
 }
 
 /// Parses what SQL's isolation levels mean.
@@ -64,8 +99,9 @@ pub fn lock_policy(name: &str) -> Result<LockPolicy, String> {
 
 fn one_of<T: Copy>(all: &[T], name_of: fn(T) -> &'static str, name: &str) -> Result<T, String> {
     all.iter().copied().find(|it| name_of(*it) == name).ok_or_else(|| {
-        let names: Vec<_> = all.iter().copied().map(name_of).collect();
-        format!("expected {}", names.join(" or "))
+        let mut names: Vec<_> = all.iter().copied().map(name_of).collect();
+        let last = names.pop().unwrap_or_default();
+        format!("expected {} or {last}", names.join(", "))
     })
 }
 

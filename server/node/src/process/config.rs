@@ -13,7 +13,9 @@ use meridian_lab::experiments::region_list;
 use meridian_replication::net::topology::Topology;
 use meridian_replication::text_file;
 use meridian_storage::NodeId;
-use meridian_txn::{CalvinOptions, CommitProtocol, Member, PlacementChange, Policy, SplitOptions};
+use meridian_txn::{
+    CalvinOptions, CommitProtocol, Member, PlacementChange, Policy, Protocol, SplitOptions,
+};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
@@ -136,6 +138,9 @@ struct File {
     max_round_trip: Option<Duration>,
     log: Option<String>,
     protocol: Option<Spanned<String>>,
+    timestamps: Option<Spanned<String>>,
+    concurrency: Option<Spanned<String>>,
+    commit: Option<Spanned<String>>,
     isolation: Option<Spanned<String>>,
     lock_policy: Option<Spanned<String>>,
     epoch: Option<Spanned<String>>,
@@ -244,10 +249,10 @@ impl StartConfig {
     /// # Errors
     /// The first mistake.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::load_with_options(path).map(|(config, _)| config)
+        Self::load_with_options(path).and_then(|all| without_options(path.display(), all))
     }
 
-    /// The same, with the keys `isolation` and `lock_policy`, which belong to [`RunOptions`].
+    /// The same, with the keys and protocols that only [`RunOptions`] can hold.
     ///
     /// # Errors
     /// The first mistake.
@@ -266,7 +271,7 @@ impl StartConfig {
     /// # Errors
     /// The first mistake.
     pub fn parse(file: &str, folder: &Path, text: &str) -> Result<Self, ConfigError> {
-        Self::parse_with_options(file, folder, text).map(|(config, _)| config)
+        Self::parse_with_options(file, folder, text).and_then(|all| without_options(file, all))
     }
 
     fn parse_with_options(
@@ -393,10 +398,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
     let voters = check_voters(file.placement.voters.as_ref(), entries.len())?;
     let placement = check_placement(&file.placement, &entries)?;
     let splits = check_splits(&file.tablets)?;
-    let protocol = match &file.protocol {
-        Some(name) => options::protocol(name.get_ref()).map_err(|problem| at(name, problem))?,
-        None => CommitProtocol::default(),
-    };
+    let protocol = check_protocol(&file)?.into();
     let epoch = match &file.epoch {
         Some(text) => options::epoch(text.get_ref()).map_err(|problem| at(text, problem))?,
         None => meridian_txn::EPOCH,
@@ -439,15 +441,42 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
 
 fn check_run_options(file: &File) -> Result<RunOptions, Problem> {
     let mut run = RunOptions::default();
-    if let Some(name) = &file.isolation {
-        run.concurrency.isolation =
-            options::isolation(name.get_ref()).map_err(|problem| at(name, problem))?;
-    }
-    if let Some(name) = &file.lock_policy {
-        run.concurrency.lock_policy =
-            options::lock_policy(name.get_ref()).map_err(|problem| at(name, problem))?;
-    }
+    let own = &mut run.concurrency;
+    own.isolation = parsed(file.isolation.as_ref(), options::isolation)?.unwrap_or_default();
+    own.lock_policy = parsed(file.lock_policy.as_ref(), options::lock_policy)?.unwrap_or_default();
+    own.protocol = Some(check_protocol(file)?);
     Ok(run)
+}
+
+fn check_protocol(file: &File) -> Result<Protocol, Problem> {
+    let [timestamps, concurrency, commit] =
+        [&file.timestamps, &file.concurrency, &file.commit].map(Option::as_ref);
+    let protocol = parsed(file.protocol.as_ref(), options::preset)?.unwrap_or_default().with(
+        parsed(timestamps, options::timestamps)?,
+        parsed(concurrency, options::concurrency_method)?,
+        parsed(commit, options::commit_method)?,
+    );
+    let first = timestamps.or(concurrency).or(commit);
+    protocol.map_err(|problem| (first.map(|it| it.span().start), problem))
+}
+
+fn parsed<T>(
+    value: Option<&Spanned<String>>,
+    parser: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, Problem> {
+    value.map(|text| parser(text.get_ref()).map_err(|problem| at(text, problem))).transpose()
+}
+
+/// Refuses a protocol that would run as another one without the options.
+fn without_options(
+    file: impl ToString,
+    (config, run): (StartConfig, RunOptions),
+) -> Result<StartConfig, ConfigError> {
+    let Some(lost) = run.concurrency.protocol.filter(|it| *it != config.protocol.into()) else {
+        return Ok(config);
+    };
+    let problem = format!("the protocol {} needs StartConfig::load_with_options", lost.name());
+    Err(ConfigError { file: file.to_string(), line: None, problem })
 }
 
 fn check_name(name: &Spanned<String>) -> Result<(), Problem> {
@@ -809,8 +838,10 @@ address = "127.0.0.1:7003"
             (
                 "node = 2",
                 "node = 2\nprotocol = \"none\"",
-                "line 3: expected commit_wait, two_phase or calvin",
+                "line 3: expected commit_wait, two_phase, calvin, optimistic,",
             ),
+            ("node = 2", "node = 2\ntimestamps = \"hlc\"", "line 3: hlc + locking + 2pc is not"),
+            ("node = 2", "node = 2\ncommit = \"parallel\"", "the protocol parallel_commit needs"),
             ("node = 2", "node = 2\nhttp = \"8080\"", "line 3: \"8080\" is not an address"),
             ("node = 2", "nod = 2", "line 2: unknown field `nod`, expected one of `cluster`"),
             ("cluster = \"x\"\n", "", "missing field `cluster`"),

@@ -8,6 +8,7 @@ use meridian_replication::net::{GrpcTransport, Service, ServiceError, ServiceNam
 use meridian_storage::NodeId;
 use meridian_truetime::{Timestamp, TrueTime};
 use meridian_truetime_macros::async_impl;
+use meridian_txn::Protocol;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,15 @@ pub(super) enum Question {
         /// How long the others may take to answer.
         patience: Duration,
     },
+    /// For [`NodeProtocol`].
+    Protocol,
+}
+
+/// The protocol that a node is configured with.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NodeProtocol {
+    pub protocol: Protocol,
+    pub is_serving: bool,
 }
 
 /// How a node stands.
@@ -73,6 +83,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
 /// Answers questions about a node.
 pub(super) struct NodeService {
     pub config: Arc<StartConfig>,
+    pub protocol: Protocol,
     pub clock: Arc<dyn TrueTime>,
     pub started: Timestamp,
     pub transport: GrpcTransport,
@@ -110,6 +121,10 @@ impl Service for NodeService {
         let answer = match postcard::from_bytes(&request).map_err(ServiceError::new)? {
             Question::About => postcard::to_stdvec(&self.about()),
             Question::Links { patience } => postcard::to_stdvec(&self.links(patience).await),
+            Question::Protocol => {
+                let is_serving = self.condition.engine().is_some();
+                postcard::to_stdvec(&NodeProtocol { protocol: self.protocol, is_serving })
+            }
         };
         Ok(answer.map_err(ServiceError::new)?.into())
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_replication::net::grpc::{MeetError, Refusal, Verdict};
 use meridian_storage::NodeId;
 use meridian_truetime::{Env, EnvironmentExt};
-use meridian_txn::{Membership, TxnError};
+use meridian_txn::{EngineSettings, Membership, Protocol, TxnError};
 
 use super::StartError;
 use super::bootstrap::{ANSWER, Refused, introduce};
@@ -22,13 +22,17 @@ const PAUSE: Duration = Duration::from_millis(200);
 const QUIET_ATTEMPTS: u32 = 10;
 
 /// Pauses between attempts, and explains a long wait once.
-struct Waiting<'a> {
+pub(super) struct Waiting<'a> {
     env: &'a Env,
     attempts: u32,
 }
 
-impl Waiting<'_> {
-    async fn pause(&mut self, reason: &str) -> Result<(), StartError> {
+impl<'a> Waiting<'a> {
+    pub fn new(env: &'a Env) -> Self {
+        Self { env, attempts: 0 }
+    }
+
+    pub async fn pause(&mut self, reason: &str) -> Result<(), StartError> {
         self.attempts = self.attempts.saturating_add(1);
         if self.attempts == QUIET_ATTEMPTS {
             say(&format!("Waiting to join the cluster: {reason}."))?;
@@ -45,7 +49,7 @@ pub(super) async fn meet_seed(peers: &Peers, address: &str, env: &Env) -> Result
         let (node, cluster) = (config.id, config.cluster.clone());
         StartError::Refused(Refused::Verdict { node, cluster, verdict, reason })
     };
-    let mut waiting = Waiting { env, attempts: 0 };
+    let mut waiting = Waiting::new(env);
     loop {
         let met = match transport.identify(address, ANSWER).await {
             Ok(seed) if seed == config.id => {
@@ -80,13 +84,14 @@ pub(super) async fn meet_seed(peers: &Peers, address: &str, env: &Env) -> Result
 /// The membership to start with. `None` if the node's file describes the cluster.
 pub(super) async fn obtain_membership(
     peers: &Peers,
+    protocol: Protocol,
     first_voters: &[NodeId],
     env: &Env,
 ) -> Result<Option<Membership>, StartError> {
     let Peers { config, transport, .. } = peers;
     let lists_founders = first_voters.iter().all(|voter| config.entry(*voter).is_some());
     let region = config.own().map_or("", |own| &own.region);
-    let mut waiting = Waiting { env, attempts: 0 };
+    let mut waiting = Waiting::new(env);
     loop {
         let Some((seed, membership)) = meridian_txn::discover(transport, &transport.peers()).await
         else {
@@ -107,7 +112,7 @@ pub(super) async fn obtain_membership(
         if membership.version() > 0 && is_listed {
             return Ok(Some(membership));
         }
-        let engine = config.calvin().map(Into::into).unwrap_or_default();
+        let engine = config.calvin().map_or_else(|| EngineSettings::of(protocol), Into::into);
         match meridian_txn::join(transport, seed, region, peers.own_contact(), engine).await {
             Ok(membership) => return Ok(Some(membership)),
             Err(error @ TxnError::Refused { .. }) => {

@@ -21,6 +21,7 @@
 //! membership (`peers`). A node that is told to stop first hands over its leaderships. A node that
 //! is removed from the cluster stops by itself.
 
+mod agreement;
 mod bootstrap;
 pub mod config;
 mod info;
@@ -172,7 +173,7 @@ pub struct RunOptions {
     pub join: Option<String>,
     /// Added to the system clock, for a cluster that has stored timestamps in the future.
     pub clock_offset: Duration,
-    /// The isolation levels and the lock policy.
+    /// The isolation levels, the lock policy, and a protocol that overrides the configuration's.
     pub concurrency: ConcurrencyOptions,
 }
 
@@ -181,11 +182,12 @@ pub struct RunOptions {
 /// # Errors
 /// If it can't start, or must stop.
 pub async fn run_with(
-    config: StartConfig,
+    mut config: StartConfig,
     options: RunOptions,
     computing: Handle,
     monitor: impl FnOnce(Monitored) -> Option<String>,
 ) -> Result<(), StartError> {
+    config.protocol = options.concurrency.protocol.map_or(config.protocol, Into::into);
     let mut stop = StopSignals::new()?;
     let peers = listen(&config.listen, "the other nodes").await?;
     let clients = listen(&config.sql, "clients").await?;
@@ -205,7 +207,7 @@ pub async fn run_with(
         security: security.clone(),
         stopping: stopping.clone(),
     });
-    let banner = banner(&process.config, console.as_deref());
+    let banner = banner(&process, console.as_deref());
     let condition = Arc::clone(&process.condition);
     let source: NodeSource = Arc::new(move || condition.engine());
     let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping)
@@ -386,7 +388,8 @@ async fn announce(node: Arc<Node>, env: Env) {
     let _ = say("The cluster is ready.");
 }
 
-fn banner(config: &StartConfig, console: Option<&str>) -> String {
+fn banner(process: &Process, console: Option<&str>) -> String {
+    let (config, protocol) = (&process.config, process.protocol().name());
     let console = console.map(|url| format!("Web console        {url}\n")).unwrap_or_default();
     let region = config.own().map_or("", |own| own.region.as_str());
     let (host, port) = config.sql.rsplit_once(':').unwrap_or((&config.sql, "5433"));
@@ -401,6 +404,7 @@ fn banner(config: &StartConfig, console: Option<&str>) -> String {
          {console}\
          Security           {security}\n\
          Other nodes at     {}\n\
+         Protocol           {protocol}\n\
          Clock uncertainty  {} (of the system's clock, as declared)\n\
          Added latency      {}\n\
          Data               {}\n\n\

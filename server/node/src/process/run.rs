@@ -9,7 +9,7 @@ use meridian_replication::{Failure, Timing};
 use meridian_sql::Engine;
 use meridian_storage::{Disk, FolderDisk, Health, NodeId, Storage, StorageOptions, completion};
 use meridian_truetime::{Env, EnvironmentExt, NodeEnvironment, Timestamp, TrueTime, World};
-use meridian_txn::{ConcurrencyOptions, Membership, Node, NodeOptions};
+use meridian_txn::{ConcurrencyOptions, Membership, Node, NodeOptions, Protocol};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ use super::config::StartConfig;
 use super::info::{self, NodeService};
 use super::peers::{self, Peers};
 use super::view::View;
-use super::{DRAIN, StartError, bootstrap, join};
+use super::{DRAIN, StartError, agreement, bootstrap, join};
 use crate::monitoring::{LocalNode, LocalNodes};
 use crate::recovery::{self, Recovery};
 
@@ -39,6 +39,12 @@ pub(super) struct Process {
     pub passport: Arc<NodeIdentity>,
     pub peers: std::net::TcpListener,
     pub condition: Arc<Condition>,
+}
+
+impl Process {
+    pub fn protocol(&self) -> Protocol {
+        self.concurrency.protocol.unwrap_or(self.config.protocol.into())
+    }
 }
 
 /// How the node is doing, for its clients and for other nodes.
@@ -148,6 +154,7 @@ impl Run {
         let service = NodeService {
             config: Arc::clone(config),
             clock: Arc::clone(clock),
+            protocol: process.protocol(),
             started: *started,
             transport: transport.clone(),
             condition: Arc::clone(condition),
@@ -190,7 +197,11 @@ impl Run {
         let health = self.storage.insert(storage.clone()).health().clone();
         let started = match Membership::stored(&storage.data.snapshot()?) {
             Ok(stored) => {
+                let is_new = stored.is_none() && storage.logs.groups().is_empty();
                 let (voters, membership) = find_cluster(process, &peers, stored, &env).await?;
+                if is_new {
+                    agreement::confirm_protocol(&peers, process.protocol(), &voters, &env).await?;
+                }
                 let mut cluster = peers.options(membership);
                 cluster.concurrency = process.concurrency;
                 Node::start_with(self.options(process, &voters, storage), cluster).await
@@ -329,7 +340,7 @@ async fn find_cluster(
     let voters = bootstrap::gather(peers, env).await?;
     let membership = match stored {
         Some(stored) => Some(stored),
-        None => join::obtain_membership(peers, &voters, env).await?,
+        None => join::obtain_membership(peers, process.protocol(), &voters, env).await?,
     };
     membership.as_ref().map(|membership| peers.learn(membership)).transpose()?;
     Ok((voters, membership))

@@ -75,8 +75,12 @@ pub struct DemoArgs {
     ///
     /// `commit_wait` acknowledges a commit when its timestamp has certainly passed, which gives
     /// external consistency. `two_phase` is the same without the wait, and is serializable.
-    /// `calvin` orders transactions globally before it executes them; it is chosen permanently when
-    /// the cluster is created.
+    /// `optimistic` validates reads at commit instead of locking them. `parallel_commit` commits to
+    /// several tablets in one round of replication.
+    ///
+    /// The others are chosen permanently when the cluster is created. `hlc` takes timestamps from
+    /// hybrid logical clocks, and `oracle` from one node. `calvin` orders transactions globally
+    /// before it executes them.
     #[arg(long, value_name = "NAME", default_value = "commit_wait", value_parser = protocol)]
     pub protocol: CommitProtocol,
     /// Epoch length of `calvin`: how long it batches transactions before ordering them

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use comfy_table::Table;
 use meridian_server_node::options::DataPlace;
+use meridian_txn::Protocol;
 
 use super::config::DemoConfig;
 use crate::table::{right_align, table};
@@ -12,10 +13,14 @@ use crate::table::{right_align, table};
 /// The nodes and how to reach them, the round trips between their regions, the clocks and the data.
 #[must_use]
 pub fn banner(config: &DemoConfig) -> String {
-    banner_with_console(config, None)
+    banner_with_console(config, config.protocol.into(), None)
 }
 
-pub(super) fn banner_with_console(config: &DemoConfig, url: Option<&str>) -> String {
+pub(super) fn banner_with_console(
+    config: &DemoConfig,
+    protocol: Protocol,
+    url: Option<&str>,
+) -> String {
     let console = url.map(|url| format!("Web console        {url}\n")).unwrap_or_default();
     let mut text = format!("Meridian {} is running.\n\n", env!("CARGO_PKG_VERSION"));
     text.push_str(&nodes(config).trim_fmt());
@@ -32,7 +37,9 @@ pub(super) fn banner_with_console(config: &DemoConfig, url: Option<&str>) -> Str
     }
     let _ = write!(
         text,
-        "\nClock uncertainty  {}\nData               {}\n{console}\nPress Ctrl-C to stop.",
+        "\nProtocol           {}\nClock uncertainty  {}\nData               {}\n\
+         {console}\nPress Ctrl-C to stop.",
+        protocol.name(),
         humantime::format_duration(config.epsilon),
         data(&config.data),
     );

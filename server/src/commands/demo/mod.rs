@@ -87,7 +87,7 @@ pub struct RunOptions {
     pub checks_clocks: bool,
     /// Where the console is; by default on loopback. Its traces need the `meridian` binary.
     pub http: Option<HttpAddress>,
-    /// The isolation levels and the lock policy.
+    /// The isolation levels, the lock policy, and a protocol that overrides the configuration's.
     pub concurrency: ConcurrencyOptions,
 }
 
@@ -101,14 +101,14 @@ pub async fn run_with(
     computing: Handle,
 ) -> Result<(), DemoError> {
     let RunOptions { policy, checks_clocks, http, concurrency } = options;
-    warn_of_missing_levels(config.protocol, concurrency);
+    let protocol = concurrency.protocol.unwrap_or(config.protocol.into());
+    warn_of_missing_levels(protocol.into(), concurrency);
     let mut stop = StopSignals::new()?;
     let listeners = listen(&config.nodes).await?;
     let http = listen_for_http(http).await?;
     let world = World::real_with_computing(config.seed, computing);
     let numbers: Vec<u64> = config.nodes.iter().map(|node| node.number).collect();
-    let http =
-        http.map(|listener| (listener, Collector::install(&world, &numbers, config.protocol)));
+    let http = http.map(|listener| (listener, Collector::install_for(&world, &numbers, protocol)));
     // The front ends' environment lasts as long as the process; nodes have their own, which end
     // when they are stopped. No node has the number 0.
     let env: Env = world.node(0);
@@ -136,7 +136,7 @@ pub async fn run_with(
     let console = http.map(|(listener, collector)| {
         Console::of_demo(Arc::clone(&cluster), collector).start(listener, stopping)
     });
-    say(&banner_with_console(&config, console.as_deref()))?;
+    say(&banner_with_console(&config, protocol, console.as_deref()))?;
     stop.next().await;
     // A second signal exits at once.
     env.spawn(async move {

@@ -8,7 +8,7 @@ use meridian_server_node::console::say;
 use meridian_server_node::options;
 use meridian_sql::catalog::Verifier;
 use meridian_storage::NodeId;
-use meridian_txn::CommitProtocol;
+use meridian_txn::{CommitProtocol, Protocol};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::files::NewFiles;
@@ -37,10 +37,11 @@ pub struct InitArgs {
     /// Regions, which the nodes take in turn
     #[arg(long, value_name = "REGION,...", value_delimiter = ',', value_parser = region, default_value = "local")]
     pub regions: Vec<String>,
-    /// How transactions commit: `commit_wait`, `two_phase` or `calvin`
+    /// How transactions commit: `commit_wait`, `two_phase`, `calvin`, `optimistic`,
+    /// `parallel_commit`, `hlc` or `oracle`
     #[arg(long, value_name = "NAME", value_parser = options::protocol, default_value = "commit_wait")]
     pub protocol: CommitProtocol,
-    /// The isolation levels and the lock policy.
+    /// The protocol's settings, the isolation levels and the lock policy.
     #[command(flatten)]
     pub concurrency: ConcurrencyArgs,
 }
@@ -89,8 +90,14 @@ fn random_text<const N: usize>() -> Result<String, SetupError> {
     Ok(secret::<N>()?.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect())
 }
 
-fn configuration(cluster: &str, args: &InitArgs, node: &NewNode, all: &[NewNode]) -> String {
-    let (id, protocol) = (node.id.get(), args.protocol.name());
+fn configuration(
+    cluster: &str,
+    protocol: Protocol,
+    args: &InitArgs,
+    node: &NewNode,
+    all: &[NewNode],
+) -> String {
+    let (id, protocol) = (node.id.get(), protocol.name());
     let isolation = args.concurrency.isolation.unwrap_or_default().name();
     let lock_policy = args.concurrency.lock_policy.unwrap_or_default().name();
     let list: String = all.iter().map(NewNode::entry).collect();
@@ -123,6 +130,7 @@ epsilon = "4ms"
 /// If the options do not fit together, a file exists, or one cannot be written.
 pub fn run(args: &InitArgs) -> Result<(), SetupError> {
     let (nodes, folder) = (args.new_nodes()?, &args.folder);
+    let protocol = args.concurrency.protocol(args.protocol.into()).map_err(SetupError::Options)?;
     let (password, is_generated) = match std::env::var("MERIDIAN_PASSWORD") {
         Ok(given) if !given.is_empty() => (given, false),
         Err(VarError::NotPresent) => (random_text::<24>()?, true),
@@ -131,7 +139,7 @@ pub fn run(args: &InitArgs) -> Result<(), SetupError> {
     let (mut files, authority) = (NewFiles::new(folder), certificates::new_authority(now())?);
     let cluster = format!("meridian-{}", random_text::<8>()?);
     for node in &nodes {
-        files.add(&node.file("toml"), configuration(&cluster, args, node, &nodes));
+        files.add(&node.file("toml"), configuration(&cluster, protocol, args, node, &nodes));
         node.certify(&authority.key, &mut files)?;
     }
     let verifier = Verifier::issued_with(&password, authority.certificate.trim().as_bytes());
