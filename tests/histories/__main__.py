@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from .chain import replay
-from .cluster import Demo
+from .cluster import PROTOCOLS, Demo
 from .grammar import FEATURES, KINDS
 from .script import parse, render
 from .seeds import HISTORIES_PER_SEED, Options, Report, run_seed
@@ -28,12 +28,13 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--seed", type=int, default=0, help="the first seed")
     add("--count", type=positive, default=100, help=f"histories, {HISTORIES_PER_SEED} per seed")
-    add("--protocol", choices=("commit_wait", "two_phase", "calvin"), default="commit_wait")
+    add("--protocol", choices=PROTOCOLS, default="commit_wait")
     add("--isolation", choices=("serializable", "postgres"), default="serializable")
     add("--lock-policy", choices=("wait", "wound_wait"), default="wait")
     add("--jobs", type=positive, default=1, help="seeds that run at the same time")
     add("--topology", default="local", help="the demo's topology")
     add("--epsilon", default="0ms", help="the demo's clock uncertainty")
+    add("--skew", help="how far node 1's clock is ahead and node 3's behind, such as 18ms")
     features = sorted({*FEATURES, *weak_grammar.FEATURES})
     add("--features", nargs="+", choices=features, help="use these instead of a random subset")
     add("--serial", action="store_true", help="look for dialect differences on one node")
@@ -105,6 +106,7 @@ def main() -> bool:
         given.epsilon,
         given.isolation,
         given.lock_policy,
+        given.skew,
     )
     if given.replay:
         return run_script(demo, given.replay)

@@ -45,8 +45,8 @@ class Chain:
         try:
             self._execute(self.runs[-1])
             self._observe(self.runs[-1], is_last)
-            # The other protocols may start a transaction from a snapshot that is already old.
-            if self.cluster.demo.protocol == "commit_wait":
+            # These protocols may start a transaction from a snapshot that is already old.
+            if self.cluster.demo.protocol not in ("two_phase", "calvin"):
                 check_conflicts(transactions(self.runs[-1].events))
         except Failure as failure:
             self.failure = failure
@@ -86,7 +86,8 @@ class Chain:
         check_state(state)
         check_indexes(observer, state, before)
         observed = transactions(run.events)
-        checker = Checker(self.reference, state, self.cluster.demo.respects_real_time)
+        demo = self.cluster.demo
+        checker = Checker(self.reference, state, demo.respects_real_time, demo.permits_reversal)
         found = checker.check(observed)
         run.order = checker.order
         if not found:

@@ -10,25 +10,39 @@ class Checker:
 
     If it succeeds, `order` is the order found, and the reference keeps its effects. Otherwise
     `order` is the one that agreed longest, and `difference` says where that one failed.
+
+    With `reversal`, real time orders two transactions only if none ran at some moment between them.
+    A causal reversal needs concurrent transactions to observe it, and a stale read does not.
     """
 
-    def __init__(self, reference: Reference, final: State, real_time: bool) -> None:
+    def __init__(
+        self, reference: Reference, final: State, real_time: bool, reversal: bool = False
+    ) -> None:
         self._reference = reference
         self._final = final
         self._real_time = real_time
+        self._reversal = reversal
+        # The times across which the order must respect real time.
+        self._cuts: list[int] = []
         self._best = (-1, 0)
         self._dead_ends: set[tuple[frozenset[Transaction], frozenset[str]]] = set()
         self.order: list[Transaction] = []
         self.difference = ""
 
     def check(self, transactions: list[Transaction]) -> bool:
+        checked = [t for t in transactions if t.is_checked]
+        self._cuts = [t.end for t in checked if self._real_time]
+        if self._reversal:
+            self._cuts = [at for at in self._cuts if not any(t.start < at < t.end for t in checked)]
         self._reference.run("BEGIN")
-        found = self._extend([], [t for t in transactions if t.is_checked])
+        found = self._extend([], checked)
         self._reference.run("COMMIT" if found else "ROLLBACK")
         return found
 
     def _precedes(self, first: Transaction, second: Transaction) -> bool:
-        return first.end < second.start and (self._real_time or first.session == second.session)
+        if first.session == second.session:
+            return first.end < second.start
+        return any(first.end <= at < second.start for at in self._cuts)
 
     def _extend(self, done: list[Transaction], left: list[Transaction]) -> bool:
         if not left:

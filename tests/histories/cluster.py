@@ -12,6 +12,7 @@ from pathlib import Path
 
 from .connection import HANG_SECONDS, USER, Connection
 
+PROTOCOLS = ("commit_wait", "two_phase", "calvin", "optimistic", "parallel_commit", "hlc", "oracle")
 START_ATTEMPTS = 5
 # Below the range from which the kernel assigns ports to clients.
 PORTS = range(27000, 32000, 3)
@@ -27,6 +28,7 @@ class Demo:
     epsilon: str
     isolation: str
     lock_policy: str
+    skew: str | None = None
 
     @property
     def flags(self) -> list[str]:
@@ -38,6 +40,10 @@ class Demo:
     def respects_real_time(self) -> bool:
         return self.protocol != "two_phase"
 
+    @property
+    def permits_reversal(self) -> bool:
+        return self.protocol == "hlc" and self.skew is not None
+
 
 class Cluster:
     def __init__(self, demo: Demo, port: int) -> None:
@@ -45,6 +51,9 @@ class Cluster:
         self._port = port
         self._sessions: dict[str, Connection] = {}
         admin = self.session("observer1")
+        if demo.skew:
+            admin.run(f"SELECT meridian.set_clock(1, offset => '{demo.skew}')")
+            admin.run(f"SELECT meridian.set_clock(3, offset => '-{demo.skew}')")
         if not demo.respects_real_time:
             admin.run("CREATE TABLE barrier (id int PRIMARY KEY, passes int)")
             admin.run("INSERT INTO barrier VALUES (1, 0)")

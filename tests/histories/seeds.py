@@ -24,6 +24,7 @@ class Options:
     def command(self, seed: int, count: int) -> str:
         return (
             f".ci/histories --seed {seed} --count {count} {' '.join(self.demo.flags)}"
+            + (f" --skew {self.demo.skew}" if self.demo.skew else "")
             + (" --serial" if self.serial else "")
             + (f" --features {' '.join(self.features)}" if self.features else "")
         )

@@ -45,8 +45,10 @@ class CheckerTest(unittest.TestCase):
         self.reference.run("ROLLBACK")
         return state
 
-    def accepts(self, effect: str, *lines: Line, real_time: bool = True) -> bool:
-        checker = Checker(self.reference, self.state_after(effect), real_time)
+    def accepts(
+        self, effect: str, *lines: Line, real_time: bool = True, reversal: bool = False
+    ) -> bool:
+        checker = Checker(self.reference, self.state_after(effect), real_time, reversal)
         return checker.check(transactions(events(*lines)))
 
     def test_serial_order_may_differ_from_commit_order(self) -> None:
@@ -58,6 +60,21 @@ class CheckerTest(unittest.TestCase):
         self.assertFalse(self.accepts(WRITE, write, ("b2", READ, value(1))))
         self.assertFalse(self.accepts(WRITE, write, ("a1", READ, value(1)), real_time=False))
         self.assertTrue(self.accepts(WRITE, write, ("b2", READ, value(1)), real_time=False))
+
+    def test_reversal_does_not_permit_a_stale_read(self) -> None:
+        write = "a1", WRITE, UPDATED
+        self.assertFalse(self.accepts(WRITE, write, ("b2", READ, value(1)), reversal=True))
+        create = "CREATE TABLE t2 AS SELECT 5 AS a"
+        lines = (
+            command("c3", "BEGIN"),
+            ("c3", READ, value(1)),
+            write,
+            ("b2", create, Result("SELECT 1")),
+            ("c3", "TABLE t2", value(5)),
+            command("c3", "COMMIT"),
+        )
+        self.assertFalse(self.accepts(f"{WRITE}; {create}", *lines))
+        self.assertTrue(self.accepts(f"{WRITE}; {create}", *lines, reversal=True))
 
     def test_reads_of_a_subtransaction_count_if_the_transaction_commits(self) -> None:
         lines = (

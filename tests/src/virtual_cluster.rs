@@ -32,7 +32,8 @@ pub async fn start_with(
     start_with_concurrency(world, topology, epsilon, protocol, ConcurrencyOptions::default()).await
 }
 
-/// The same with other isolation levels or another lock policy.
+/// The same with other isolation levels or another lock policy. A protocol in `concurrency`
+/// overrides `protocol`.
 ///
 /// # Panics
 /// When it doesn't start.

@@ -27,6 +27,9 @@ pub use server::{Server, Usage, free_ports, run_in, run_to_end};
 /// How long anything may take before the test is given up. Not a claim about speed.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
+/// The protocols whose slow tests the step `presets` of `.ci/full` runs.
+pub const PRESETS: [&str; 4] = ["optimistic", "parallel_commit", "hlc", "oracle"];
+
 /// The workspace's folder. Asked for when a test runs: what was compiled may come from a cache that
 /// another clone shares.
 pub fn workspace() -> PathBuf {

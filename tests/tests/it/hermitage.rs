@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::channel::oneshot;
@@ -180,15 +180,23 @@ async fn run(server: &Server, observer: &Client, script: &str, level: &str) -> S
 
 /// Plays the scripts of a folder.
 async fn scripts(server: &Server, folder: &str, level: &str) {
-    let observer = server.connect(1).await;
+    let update = std::env::var_os("MERIDIAN_UPDATE").is_some();
+    play_all(server, &paths(folder), level, update).await;
+}
+
+fn paths(folder: &str) -> Vec<PathBuf> {
     let mut scripts: Vec<_> = std::fs::read_dir(Path::new("tests/it/hermitage").join(folder))
         .expect("the folder is there")
         .map(|script| script.expect("can be read").path())
         .collect();
     scripts.sort();
-    let update = std::env::var_os("MERIDIAN_UPDATE").is_some();
+    scripts
+}
+
+async fn play_all(server: &Server, scripts: &[PathBuf], level: &str, update: bool) {
+    let observer = server.connect(1).await;
     let mut wrong = Vec::new();
-    for path in &scripts {
+    for path in scripts {
         let script = std::fs::read_to_string(path).expect("readable");
         let written = run(server, &observer, &script, level).await;
         if update {
@@ -228,4 +236,38 @@ async fn anomalies_are_prevented_under_wound_wait() {
 #[ignore = "long: .ci/full runs it"]
 async fn anomalies_are_prevented_by_order() {
     scripts(&start("calvin").await, "order", "serializable").await;
+}
+
+#[tokio::test]
+#[ignore = "slow; .ci/full presets runs it"]
+async fn each_preset_with_locks_has_the_same_anomalies() {
+    for protocol in ["parallel_commit", "hlc", "oracle"] {
+        play_all(&start(protocol).await, &paths("locks"), "serializable", false).await;
+        let server = Server::local_with(&["--protocol", protocol, "--isolation", "postgres"]).await;
+        for level in ["read committed", "repeatable read"] {
+            play_all(&server, &paths(&level.replace(' ', "_")), level, false).await;
+        }
+    }
+}
+
+/// As under Calvin, no statement waits and the later COMMIT fails. In the listed scripts it succeeds,
+/// as at PostgreSQL's REPEATABLE READ.
+#[tokio::test]
+#[ignore = "slow; .ci/full presets runs it"]
+async fn the_optimistic_preset_permits_only_write_skew_and_only_below_serializable() {
+    let writes_nothing = ["g_single", "g_single_predicate", "pmp_read"];
+    let or_write_skew = [&writes_nothing[..], &["g1c", "g2", "g2_item", "g2_two_edges"]].concat();
+    let server = Server::local_with(&["--protocol", "optimistic", "--isolation", "postgres"]).await;
+    for (level, listed) in [
+        ("serializable", &writes_nothing[..]),
+        ("repeatable read", &or_write_skew),
+        ("read committed", &or_write_skew),
+    ] {
+        let is_listed =
+            |path: &PathBuf| listed.iter().any(|it| path.ends_with(format!("{it}.txt")));
+        let mut scripts = paths("order");
+        scripts.retain(|path| !is_listed(path));
+        scripts.extend(paths("repeatable_read").into_iter().filter(is_listed));
+        play_all(&server, &scripts, level, false).await;
+    }
 }

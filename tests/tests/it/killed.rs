@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use meridian_tests::support::{Processes, connect, eventually, real_time};
+use meridian_tests::support::{PRESETS, Processes, connect, eventually, real_time};
 use meridian_truetime::{Environment, EnvironmentExt};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -110,6 +110,15 @@ async fn transfers_survive_kill_9_of_each_process_in_turn() {
 #[ignore = "long: .ci/full runs it"]
 async fn sequenced_transfers_survive_kill_9_of_each_process_in_turn() {
     kill_in_turn("calvin").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/full presets runs it"]
+async fn transfers_survive_kill_9_under_each_preset() {
+    for protocol in PRESETS {
+        println!("{protocol}");
+        kill_in_turn(protocol).await;
+    }
 }
 
 async fn kill_in_turn(protocol: &'static str) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use meridian_tests::support::{Server, run_to_end, workspace};
+use meridian_tests::support::{PRESETS, Server, run_to_end, workspace};
 
 /// A row of `results.csv`, by its columns.
 pub type Row = BTreeMap<String, String>;
@@ -238,6 +238,15 @@ async fn tpcc_runs_on_a_server_and_its_conditions_can_be_violated() {
 async fn tpcc_runs_over_calvins_partitions() {
     tpcc_on(&["--protocol", "calvin", "--nodes", "6", "--partitions", "2", "--epoch", "20ms"])
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/full presets runs it"]
+async fn tpcc_runs_under_each_preset() {
+    for protocol in PRESETS {
+        println!("{protocol}");
+        tpcc_on(&["--protocol", protocol]).await;
+    }
 }
 
 async fn tpcc_on(options: &[&str]) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_tests::support::{Server, real_time, run_to_end, workspace};
+use meridian_tests::support::{PRESETS, Server, real_time, run_to_end, workspace};
 use meridian_truetime::EnvironmentExt;
 
 /// The definition of Payment with another body.
@@ -57,4 +57,13 @@ async fn tpcc_stays_consistent_under_commit_wait() {
 #[ignore = "long: .ci/full runs it"]
 async fn tpcc_stays_consistent_under_calvin() {
     change_schema_during_tpcc("calvin").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/full presets runs it"]
+async fn tpcc_stays_consistent_under_each_preset() {
+    for protocol in PRESETS {
+        println!("{protocol}");
+        change_schema_during_tpcc(protocol).await;
+    }
 }

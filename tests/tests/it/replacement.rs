@@ -8,7 +8,7 @@ use futures::future::join_all;
 use meridian_tests::support::{Processes, connect, eventually, run_to_end};
 use tokio_postgres::Client;
 
-const PROTOCOLS: [&str; 2] = ["commit_wait", "calvin"];
+const PROTOCOLS: [&str; 4] = ["commit_wait", "calvin", "hlc", "oracle"];
 const CLIENTS: i64 = 3;
 
 /// Clients that move money between two accounts of their own, so they never conflict.
