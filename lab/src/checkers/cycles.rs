@@ -1,5 +1,7 @@
 //! Short cycles in a graph of dependencies, the worst kind first.
 
+use std::collections::BTreeSet;
+
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::DiGraph;
 
@@ -27,6 +29,9 @@ fn forbidden(isolation: Isolation) -> &'static [Wanted] {
 /// For each set of transactions that can't be put in an order, the shortest forbidden cycle of the
 /// worst kind.
 pub(super) fn find(graph: &Graph, promise: Promise) -> Vec<Path> {
+    if promise.order == Order::PerKey {
+        return find_per_key(graph, promise.isolation);
+    }
     let all = WRITE_WRITE | WRITE_READ | READ_WRITE | PROCESS | REAL_TIME;
     let tangles = components(graph, all);
     let mut found: Vec<Option<Path>> = vec![None; graph.0.len()];
@@ -57,6 +62,22 @@ pub(super) fn find(graph: &Graph, promise: Promise) -> Vec<Path> {
     found.into_iter().flatten().collect()
 }
 
+/// The cycles that need no real time, or else those whose dependencies are all on one key.
+fn find_per_key(graph: &Graph, isolation: Isolation) -> Vec<Path> {
+    let in_sessions = graph.filter(|why| why.kind() != REAL_TIME);
+    let found = find(&in_sessions, Promise::new(isolation, Order::Session));
+    if !found.is_empty() {
+        return found;
+    }
+    let (components, mut keys) = (components(graph, u8::MAX), BTreeSet::new());
+    for (edges, own) in graph.0.iter().zip(&components) {
+        keys.extend(edges.iter().filter(|it| components[it.0] == *own).filter_map(|it| it.1.key()));
+    }
+    let graphs =
+        keys.into_iter().map(|key| graph.filter(|why| why.key().is_none_or(|it| it == key)));
+    graphs.flat_map(|graph| find(&graph, Promise::new(isolation, Order::RealTime))).collect()
+}
+
 /// Reads that miss the next write, although the order puts the writer before the reader. These are the
 /// G-single cycles that READ COMMITTED forbids.
 pub(super) fn stale_reads<T>(history: &[Operation<T>], graph: &Graph, order: Order) -> Vec<Path> {
@@ -64,7 +85,7 @@ pub(super) fn stale_reads<T>(history: &[Operation<T>], graph: &Graph, order: Ord
         let (read, write) = (&history[reader], &history[writer]);
         let (needs, tie) = match read.process == write.process {
             true => (Order::Session, Why::Process),
-            false => (Order::RealTime, Why::RealTime),
+            false => (Order::PerKey, Why::RealTime),
         };
         let had_ended = write.status == Status::Ok && write.completed < read.invoked;
         (why.kind() == READ_WRITE && had_ended && needs <= order)

@@ -33,6 +33,17 @@ pub(super) const PROCESS: u8 = 8;
 pub(super) const REAL_TIME: u8 = 16;
 
 impl Why {
+    /// The key that the dependency is on.
+    pub fn key(self) -> Option<Key> {
+        match self {
+            Self::WriteWrite { key, .. }
+            | Self::WriteRead { key, .. }
+            | Self::ReadWrite { key, .. }
+            | Self::Passed { key, .. } => Some(key),
+            Self::Process | Self::RealTime => None,
+        }
+    }
+
     /// The kind of reason, one bit each.
     pub fn kind(self) -> u8 {
         match self {
@@ -68,6 +79,16 @@ impl Graph {
             graph.add_real_time(history, committed);
         }
         graph
+    }
+
+    /// The same transactions with only some edges.
+    pub fn filter(&self, keeps: impl Fn(Why) -> bool) -> Self {
+        Self(
+            self.0
+                .iter()
+                .map(|edges| edges.iter().copied().filter(|it| keeps(it.1)).collect())
+                .collect(),
+        )
     }
 
     pub fn add(&mut self, first: usize, second: usize, why: Why) {

@@ -246,7 +246,7 @@ pub(crate) fn check_lists(
     let graph = Graph::of(history, &versions, promise.order.level());
     anomalies.extend(tangles(history, &graph, promise));
     anomalies.sort_by_key(|anomaly| anomaly.kind);
-    Ok((anomalies, Permitted::count(&graph, promise.isolation)))
+    Ok((anomalies, Permitted::count(&graph, promise)))
 }
 
 /// Puts the violations into words.

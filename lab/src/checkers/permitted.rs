@@ -1,12 +1,12 @@
-//! Counts the anomalies that a weak isolation level permits.
+//! Counts the anomalies that a weak promise permits.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::Isolation;
 use super::cycles::{G_SINGLE, G2_ITEM, components};
-use super::graph::{Graph, Why};
-use super::search::Search;
+use super::graph::{Graph, PROCESS, REAL_TIME, Why};
+use super::search::{Search, Wanted};
+use super::{Isolation, Order, Promise};
 
 /// Longer cycles are not counted, which keeps the search near each transaction.
 const LONGEST_CYCLE: usize = 8;
@@ -22,6 +22,8 @@ pub struct Permitted {
     pub read_skews: u64,
     /// Transactions that missed a write in a cycle with several such misses (G2-item).
     pub write_skews: u64,
+    /// Under [`Order::PerKey`], transactions that saw a write and missed one that had ended before it.
+    pub causal_reversals: u64,
     /// Failures of a workload's invariant that needs a stronger level.
     pub broken_invariants: u64,
 }
@@ -30,12 +32,18 @@ impl Permitted {
     /// The sum of all counts.
     #[must_use]
     pub const fn total(&self) -> u64 {
-        self.lost_updates + self.read_skews + self.write_skews + self.broken_invariants
+        self.lost_updates
+            + self.read_skews
+            + self.write_skews
+            + self.causal_reversals
+            + self.broken_invariants
     }
 
-    pub(super) fn count(graph: &Graph, isolation: Isolation) -> Self {
+    pub(super) fn count(graph: &Graph, Promise { isolation, order }: Promise) -> Self {
         let mut counts = Self::default();
-        if isolation == Isolation::Serializable {
+        // At READ COMMITTED, two statements can see that under any order.
+        let counts_reversals = order == Order::PerKey && isolation > Isolation::ReadCommitted;
+        if isolation == Isolation::Serializable && !counts_reversals {
             return counts;
         }
         let overwrites = graph.0.iter().flatten().filter_map(|(writer, why)| match why {
@@ -43,7 +51,10 @@ impl Permitted {
             _ => None,
         });
         let overwrites: BTreeSet<_> = overwrites.collect();
-        let components = components(graph, G2_ITEM.rest);
+        let time = if counts_reversals { PROCESS | REAL_TIME } else { 0 };
+        let components = components(graph, G2_ITEM.rest | time);
+        let mut reversed =
+            Search::new(graph, &components, Wanted { rest: G_SINGLE.rest | time, ..G_SINGLE });
         let mut single = Search::new(graph, &components, G_SINGLE);
         let mut any = Search::new(graph, &components, G2_ITEM);
         let permits_single = u64::from(isolation == Isolation::ReadCommitted);
@@ -57,7 +68,9 @@ impl Permitted {
             } else if single.through(reader, LONGEST_CYCLE).is_some() {
                 counts.read_skews += permits_single;
             } else if any.through(reader, LONGEST_CYCLE).is_some() {
-                counts.write_skews += 1;
+                counts.write_skews += u64::from(isolation < Isolation::Serializable);
+            } else if counts_reversals && reversed.through(reader, LONGEST_CYCLE).is_some() {
+                counts.causal_reversals += 1;
             }
         }
         counts
@@ -70,6 +83,7 @@ impl fmt::Display for Permitted {
             ("lost update", self.lost_updates),
             ("read skew", self.read_skews),
             ("write skew", self.write_skews),
+            ("causal reversal", self.causal_reversals),
             ("broken invariant", self.broken_invariants),
         ];
         let found = counts.iter().filter(|(_, count)| *count > 0);

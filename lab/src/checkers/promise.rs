@@ -62,6 +62,9 @@ pub enum Order {
     None,
     /// Those of its session.
     Session,
+    /// Those of its session, and on each key those that used that key. No read is stale, but a concurrent
+    /// reader can see a write without an earlier one of another key (a *causal reversal*).
+    PerKey,
     /// All.
     RealTime,
 }
@@ -71,16 +74,17 @@ impl Order {
         match self {
             Self::None => "none",
             Self::Session => "session",
+            Self::PerKey => "per-key",
             Self::RealTime => "real-time",
         }
     }
 
-    /// Serializability with this order.
+    /// The weakest level that includes this order.
     pub(crate) const fn level(self) -> Level {
         match self {
             Self::None => Level::Serializable,
             Self::Session => Level::StrongSession,
-            Self::RealTime => Level::StrictSerializable,
+            Self::PerKey | Self::RealTime => Level::StrictSerializable,
         }
     }
 }
@@ -136,11 +140,11 @@ impl FromStr for Promise {
             "strict" => return Ok(Level::StrictSerializable.into()),
             _ => text.split_once(':').unwrap_or((text, Order::None.name())),
         };
-        let mut orders = [Order::None, Order::Session, Order::RealTime].into_iter();
+        let mut orders = [Order::None, Order::Session, Order::PerKey, Order::RealTime].into_iter();
         let order = orders.find(|it| it.name() == order);
         Ok(Self::new(
             isolation.parse()?,
-            order.ok_or("the orders are none, session and real-time")?,
+            order.ok_or("the orders are none, session, per-key and real-time")?,
         ))
     }
 }

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use super::recorder::{Failure, Workload, below, commit, one_of, query_number};
 use super::registers::{self, INITIAL, Key, Step, Value};
-use crate::checkers::Level;
+use crate::checkers::{self, Level, Permitted, Promise};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories::Operation;
 use crate::rng::Chance;
@@ -230,13 +230,25 @@ impl Workload for Definitions {
     }
 
     fn judge(&self, history: &[Operation<Vec<Step>>], level: Level) -> Vec<String> {
+        self.check(history, level.into()).0
+    }
+
+    fn check(
+        &self,
+        history: &[Operation<Vec<Step>>],
+        promise: Promise,
+    ) -> (Vec<String>, Permitted) {
         let describe = |Object { key, kind, has_row }: &Object| {
             let row = if *has_row { " and a row" } else { "" };
             format!("register {key} is a {kind:?}{row}").to_lowercase()
         };
         let legend = self.objects.iter().map(describe).collect::<Vec<_>>().join("; ");
-        let violations = registers::violations(history, level).into_iter();
-        violations.map(|violation| format!("{violation}\n  ({legend})")).collect()
+        let (violations, permitted) =
+            checkers::describe(checkers::check_registers(history, promise));
+        (
+            violations.iter().map(|violation| format!("{violation}\n  ({legend})")).collect(),
+            permitted,
+        )
     }
 
     fn edn(&self, history: &[Operation<Vec<Step>>]) -> Option<String> {

@@ -4,7 +4,7 @@
 //! | what a reader sees | is called | is forbidden by |
 //! |---|---|---|
 //! | a row, but not one that was acknowledged before that one was asked for | causal reverse | strict serializability |
-//! | no row that was acknowledged before the read began | a stale read | strict serializability |
+//! | no row that was acknowledged before the read began | a stale read | real time per key |
 //! | one of two rows, while another reader sees the other one | long fork | serializability |
 //!
 //! The rows lie in tablets of their own, and whoever stays in a session for one operation only
@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::{Isolation, Level};
+use crate::checkers::{Isolation, Level, Order, Permitted, Promise};
 use crate::client::{Client, ClientError, Environment};
 use crate::histories;
 use crate::histories::{Operation, Status};
@@ -117,10 +117,17 @@ impl Workload for Inserts {
     }
 
     fn judge(&self, history: &[Operation<Step>], level: Level) -> Vec<String> {
+        self.check(history, level.into()).0
+    }
+
+    fn check(&self, history: &[Operation<Step>], promise: Promise) -> (Vec<String>, Permitted) {
         let Surprises { causal_reverses, stale_reads, long_forks } = Surprises::of(history);
-        let in_time = level >= Level::StrictSerializable;
-        let surprises = if in_time { [causal_reverses, stale_reads].concat() } else { Vec::new() };
-        [long_forks, surprises].concat()
+        let (surprises, causal_reversals) = match promise.order {
+            Order::None | Order::Session => (Vec::new(), 0),
+            Order::PerKey => (stale_reads, causal_reverses.len() as u64),
+            Order::RealTime => ([causal_reverses, stale_reads].concat(), 0),
+        };
+        ([long_forks, surprises].concat(), Permitted { causal_reversals, ..Permitted::default() })
     }
 
     /// For Elle's rw-register: a row is a register that becomes 1 once.

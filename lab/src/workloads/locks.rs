@@ -59,9 +59,7 @@ impl Locks {
             match below(environment, if self.uses_advisory { 9 } else { 6 }) {
                 0 if below(environment, 4) == 0 => {
                     let mode = one_of(environment, &TABLE_MODES);
-                    client.execute(&format!("LOCK TABLE lab_locks IN {mode} MODE")).await?;
-                    let sql = format!("SELECT v FROM lab_locks WHERE k = {row}");
-                    held.entry(row).or_insert(query_number(client, &sql).await?);
+                    held.entry(row).or_insert(lock_table(client, mode, row, done).await?);
                 }
                 0 | 1 => {
                     let mode = one_of(environment, &MODES);
@@ -112,6 +110,26 @@ impl Locks {
         }
         Ok(())
     }
+}
+
+/// Locks the table, and returns a row's newest value. A plain read must return it too, unless snapshots
+/// can be stale. The row lock is released again, so that only the table lock protects the value.
+async fn lock_table(
+    client: &mut dyn Client,
+    mode: &str,
+    row: u64,
+    done: &mut Increments,
+) -> Result<u64, ClientError> {
+    client.execute(&format!("LOCK TABLE lab_locks IN {mode} MODE")).await?;
+    let sql = format!("SELECT v FROM lab_locks WHERE k = {row}");
+    let plain = query_number(client, &sql).await?;
+    client.execute("SAVEPOINT s").await?;
+    let newest = query_number(client, &format!("{sql} FOR SHARE")).await?;
+    client.execute("ROLLBACK TO s").await?;
+    if plain != newest {
+        done.stale.push(format!("row {row} went from {plain} to {newest} under a table lock"));
+    }
+    Ok(newest)
 }
 
 fn advisory_lock(mode: &str, key: u64) -> String {

@@ -87,7 +87,8 @@ pub trait Workload: Send + Sync {
     fn judge(&self, history: &[Operation<Self::Value>], level: Level) -> Vec<String>;
 
     /// The violations of a promise that is at least what it [needs](Self::needs), and the anomalies
-    /// that the promise permits. By default, the invariant is the same at all those levels.
+    /// that the promise permits. By default, the invariant is the same at all those levels, and needs
+    /// real time only within each key.
     fn check(
         &self,
         history: &[Operation<Self::Value>],

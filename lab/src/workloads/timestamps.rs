@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::recorder::{Failure, Workload, below};
-use crate::checkers::{Isolation, Level};
+use crate::checkers::{Isolation, Level, Order, Permitted, Promise};
 use crate::client::{Client, ClientError, Environment};
 use crate::commit::last_commit;
 use crate::histories::{Operation, Status, nanos};
@@ -125,7 +125,11 @@ impl Workload for Timestamps {
     }
 
     fn judge(&self, history: &[Operation<Step>], level: Level) -> Vec<String> {
-        judge(history, level >= Level::StrictSerializable)
+        self.check(history, level.into()).0
+    }
+
+    fn check(&self, history: &[Operation<Step>], promise: Promise) -> (Vec<String>, Permitted) {
+        (judge(history, promise.order == Order::RealTime), Permitted::default())
     }
 }
 

@@ -82,5 +82,5 @@ pub(crate) fn check_registers(
     let graph = order::graph(history, &versions, promise);
     anomalies.extend(tangles(history, &graph, promise));
     anomalies.sort_by_key(|anomaly| anomaly.kind);
-    Ok((anomalies, Permitted::count(&graph, promise.isolation)))
+    Ok((anomalies, Permitted::count(&graph, promise)))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::versions::{Version, Versions};
 use crate::checkers::graph::{Graph, Why};
-use crate::checkers::{Level, Promise};
+use crate::checkers::{Isolation, Order, Promise};
 use crate::histories::registers::{INITIAL, Key, Step, Value};
 use crate::histories::{Operation, Status};
 
@@ -29,7 +29,7 @@ pub(super) fn graph(
             }
         }
         // These edges hide read-write dependencies, which snapshot isolation must tell apart.
-        if promise == Level::StrictSerializable.into() {
+        if promise.isolation == Isolation::Serializable && promise.order >= Order::PerKey {
             add_passed(&mut graph, history, *key, register, later);
         }
     }

@@ -59,6 +59,25 @@ fn the_order_forbids_stale_reads_at_every_level() {
 }
 
 #[test]
+fn real_time_per_key_permits_causal_reversals_but_no_stale_read() {
+    let stale = "G-single-realtime";
+    for (text, expected) in [
+        ("0..1 1+1 \n 2..3 2+1 \n 1=[] 2=[1]", ["none", "causal reversal: 1", stale]),
+        ("p1 0..1 1+1 \n p1 2..3 2+1 \n 1=[] 2=[1]", ["G-single-process"; 3]),
+        ("0..1 1+1 \n 2..3 1=[]", ["none", stale, stale]),
+        ("1+1 \n 0..1 1=[1] \n 2..3 1=[]", ["none", stale, stale]),
+        ("0..1 1+1 \n 2..3 1+2 \n 1=[2,1]", ["none", "G0-realtime", "G0-realtime"]),
+    ] {
+        for level in ["snapshot", "serializable"] {
+            let found =
+                ["session", "per-key", "real-time"].map(|it| check(text, &format!("{level}:{it}")));
+            assert_eq!(found, expected, "{level}: {text}");
+        }
+    }
+    assert_eq!(check("0..1 1+1 \n 2..3 1=[]", "read-committed:per-key"), stale);
+}
+
+#[test]
 fn write_skew_does_not_hide_a_stale_read() {
     assert_eq!(check("0..1 1=[] 2+1 \n 2..3 2=[] 1+1", "snapshot:real-time"), "G-single-realtime");
 }
