@@ -81,6 +81,22 @@ async fn each_level_and_lock_policy_keeps_its_promise() {
     }
 }
 
+#[tokio::test]
+async fn the_settings_select_a_preset_or_are_refused() {
+    let summary = seed(&[
+        "--seed=3",
+        "--timestamps=hlc",
+        "--commit=parallel",
+        "--workloads=inserts",
+        "--faults=none",
+    ])
+    .await;
+    assert!(summary.starts_with("seed 3, hlc:"), "{summary}");
+    let (code, _, err) =
+        run_to_end(&["sim", "--protocol=hlc,optimistic", "--commit=parallel"]).await;
+    assert!(code == Some(2) && err.contains("optimistic + parallel is not supported"), "{err}");
+}
+
 /// In one seed an upsert loses the lock on an index entry. In the other, ε rises just before a snapshot.
 #[tokio::test]
 #[ignore = "long: .ci/full runs it"]

@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use super::plan::{Clocks, clock, one_of, up_to};
 use super::run::Simulation;
 use super::severe::Severe;
+use super::targeted::Targeted;
 use super::turnover::Turnover;
 
 /// Something that happens. What has a length ends after it, or with the simulation's first phase.
@@ -47,6 +48,8 @@ pub(super) enum Fault {
     Severe(Severe),
     /// The set of nodes changes, step by step.
     Turnover(Vec<Turnover>),
+    /// One that aims at a mechanism of the protocol.
+    Targeted(Targeted),
 }
 
 /// How a disk fails.
@@ -283,6 +286,7 @@ impl Fault {
             Self::Pause { .. } => "a node is paused",
             Self::Disk { failure, .. } => failure.name(),
             Self::Severe(severe) => severe.name(),
+            Self::Targeted(targeted) => targeted.name(),
             Self::Turnover(_) => "the nodes change",
             Self::Partition { cut, .. } => match cut {
                 Cut::OneWay(..) => "a link is cut one way",
@@ -365,6 +369,7 @@ impl Fault {
             }
             Self::Tablet { pick, change } => sim.change(*pick, *change).await,
             Self::Severe(severe) => severe.happen(sim).await,
+            Self::Targeted(targeted) => targeted.happen(sim).await,
             Self::Turnover(changes) => {
                 let done = Turnover::happen(changes, sim).await;
                 done.iter().for_each(|name| sim.count(name));
@@ -513,7 +518,7 @@ mod tests {
                         Kind::Clocks
                     }
                     Fault::Tablet { .. } => Kind::Tablets,
-                    Fault::Severe(_) | Fault::Turnover(_) => {
+                    Fault::Severe(_) | Fault::Turnover(_) | Fault::Targeted(_) => {
                         panic!("{fault:?} has a sequence of its own")
                     }
                 };

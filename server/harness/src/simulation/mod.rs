@@ -32,10 +32,12 @@ mod incident;
 mod large_rows;
 mod liveness;
 mod plan;
+mod presets;
 mod report;
 mod run;
 mod sessions;
 mod severe;
+mod targeted;
 mod turnover;
 mod watchdog;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_lab::checkers::{Isolation as Level, Promise};
 use meridian_replication::net::Topology;
 use meridian_truetime::{ClockSettings, CostModel};
-use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, Policy, SplitOptions};
+use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, Policy, Protocol, SplitOptions};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -17,7 +17,7 @@ use super::fault::{Draw, Fault, Kind, Trouble};
 use super::incident::Incident;
 use super::severe::Severity;
 use super::turnover;
-use crate::common::promised_level;
+use crate::common::promised_order;
 
 /// What a simulation's clocks may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -50,7 +50,9 @@ pub struct Plan {
     /// The seed.
     pub(super) seed: u64,
     /// How transactions commit.
-    pub(super) protocol: CommitProtocol,
+    pub(super) protocol: Protocol,
+    /// The protocols among which each session chooses. If there are none, it uses the cluster's.
+    pub(super) mixed: Vec<Protocol>,
     /// The cluster's settings of concurrency control.
     pub(super) concurrency: ConcurrencyOptions,
     /// The isolation level that clients request, unless their workload needs a stronger one.
@@ -252,7 +254,8 @@ impl Plan {
         let retention = forgets.then_some(SHORTEST_RETENTION).or(short);
         Self {
             seed,
-            protocol,
+            protocol: protocol.into(),
+            mixed: Vec::new(),
             concurrency: ConcurrencyOptions::default(),
             level: None,
             topology,
@@ -287,15 +290,18 @@ impl Plan {
 
     /// What the cluster promises to the clients of a workload that needs this level.
     pub(super) fn promise(&self, needs: Level) -> Promise {
-        let has_levels = self.concurrency.isolation == Isolation::Postgres
-            && self.protocol != CommitProtocol::Calvin;
+        let has_levels =
+            self.concurrency.isolation == Isolation::Postgres && self.protocol != Protocol::Calvin;
         let level = self.level.filter(|_| has_levels).unwrap_or(Level::Serializable);
-        Promise::from(promised_level(self.protocol)).at(level.max(needs))
+        let has_snapshots = self.protocol.is_optimistic() && self.mixed.is_empty();
+        let level = if has_snapshots { level.max(Level::Snapshot) } else { level };
+        let orders = self.mixed.iter().copied().map(promised_order);
+        Promise::new(level.max(needs), orders.fold(promised_order(self.protocol), Ord::min))
     }
 
     /// Adds an incident, unless the seed has wrong clocks or a damaged node already.
     fn with_incident(self, clocks: Clocks, kinds: Option<&[Kind]>) -> Self {
-        let can_move_replicas = self.protocol != CommitProtocol::Calvin && self.nodes > 3;
+        let can_move_replicas = self.protocol != Protocol::Calvin && self.nodes > 3;
         let incident = Incident::draw(self.seed, kinds, can_move_replicas)
             .filter(|_| clocks == Clocks::Inside && self.severity.damaged.is_none());
         Self { incident, ..self }
@@ -306,7 +312,7 @@ impl Plan {
     fn with_turnover(mut self, kinds: Option<&[Kind]>) -> Self {
         // A damaged node may have no copy left, and neither may Calvin's nodes that lag beyond the
         // retention.
-        let may_lag = self.protocol == CommitProtocol::Calvin && self.retention.is_some();
+        let may_lag = self.protocol == Protocol::Calvin && self.retention.is_some();
         let draw = turnover::Draw {
             nodes: self.nodes,
             regions: self.regions().len(),

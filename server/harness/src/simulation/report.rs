@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use meridian_txn::CommitProtocol;
+use meridian_txn::Protocol;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Clocks, Plan};
@@ -58,10 +58,13 @@ impl Report {
         let faults = plan.faults.iter().map(|(_, fault)| (fault.name().to_owned(), 0)).collect();
         let (nodes, topology, epsilon) = (plan.nodes, plan.topology.name(), plan.epsilon);
         let mut cluster = format!("{nodes} nodes in {topology}, ±{epsilon:?}");
-        if plan.protocol == CommitProtocol::Calvin && plan.partitions > 1 {
+        if plan.protocol == Protocol::Calvin && plan.partitions > 1 {
             let _ = write!(cluster, ", {} partitions", plan.partitions);
         }
         let _ = write!(cluster, ", {}", plan.concurrency.lock_policy.name());
+        if !plan.mixed.is_empty() {
+            let _ = write!(cluster, ", sessions with {} protocols", plan.mixed.len());
+        }
         if let Some(level) = plan.level {
             let _ = write!(cluster, ", {}", level.sql());
         }

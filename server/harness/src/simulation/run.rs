@@ -278,7 +278,7 @@ pub(super) fn is_fault(sim: &Simulation, error: &ClientError) -> bool {
 
 fn options(plan: &Plan) -> ClusterOptions {
     let nodes = plan.clocks.len();
-    let (splits, protocol, piece) = (plan.splits, plan.protocol, plan.piece);
+    let (splits, protocol, piece) = (plan.splits, plan.protocol.into(), plan.piece);
     let options = ClusterOptions::in_memory(plan.topology.clone(), nodes, plan.epsilon);
     // Each region closes each epoch, and tells all nodes.
     let epoch = meridian_txn::EPOCH * u32::try_from(plan.regions().len()).unwrap_or(1);
@@ -289,6 +289,7 @@ fn options(plan: &Plan) -> ClusterOptions {
 
 fn node_settings(plan: &Plan) -> NodeSettings {
     let mut settings = NodeSettings::from(plan.concurrency);
+    settings.concurrency.protocol = Some(plan.protocol);
     settings.policy = plan.policy;
     settings.safeguards = plan.incident.map_or(Safeguards::Off, |_| Safeguards::FoldersAndClocks);
     settings
@@ -323,6 +324,7 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
                 longest_outage,
                 expects_damage: plan.severity.damaged.is_some(),
                 level: plan.level,
+                protocols: plan.mixed.clone(),
                 watchdog: Arc::new(Watchdog::new(timeout(LONGEST_WAIT, 3 * largest_epsilon))),
             },
             large_rows: LargeRows::default(),

@@ -9,8 +9,10 @@ use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_server_node::cluster::Cluster;
 use meridian_truetime::{Env, EnvironmentExt};
 use meridian_truetime_macros::async_impl;
+use meridian_txn::Protocol;
 
 use super::event_log::EventLog;
+use super::plan::one_of;
 use super::watchdog::Watchdog;
 use crate::clients::in_process::InProcessSession;
 use crate::common;
@@ -39,6 +41,8 @@ pub struct RandomGateway {
     pub(super) expects_damage: bool,
     /// The isolation level that the sessions of workloads request.
     pub(super) level: Option<Isolation>,
+    /// The protocols among which they choose, if any.
+    pub(super) protocols: Vec<Protocol>,
     pub(super) watchdog: Arc<Watchdog>,
 }
 
@@ -101,6 +105,10 @@ impl Database for RandomGateway {
         if let Some(level) = self.level {
             let sql = format!("SET default_transaction_isolation = '{}'", level.sql());
             connection.execute(&sql).await?;
+        }
+        if !self.protocols.is_empty() {
+            let name = one_of(&mut self.env.fork_rng(), &self.protocols).name();
+            connection.execute(&format!("SET meridian.commit_protocol = '{name}'")).await?;
         }
         Ok(Box::new(connection))
     }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 use meridian_server_harness::simulation::{Clocks, Concurrency, Kind, Report};
 use meridian_server_node::console::say;
-use meridian_txn::CommitProtocol;
+use meridian_txn::Protocol;
 
-use super::{SimArgs, SimError};
+use super::{SimArgs, SimError, SimOptions};
 use crate::parallel::in_parallel;
 
 /// How much of a process that broke down is shown.
@@ -20,7 +20,7 @@ const STDERR_TAIL: usize = 4_000;
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     pub seed: u64,
-    pub protocol: CommitProtocol,
+    pub protocol: Protocol,
     pub clocks: Clocks,
     pub concurrency: Concurrency,
     pub kinds: Option<Vec<Kind>>,
@@ -38,12 +38,12 @@ fn joined<T: ToString>(items: &[T]) -> String {
 
 impl Task {
     /// A seed as the options have it, with the first of their protocols.
-    pub fn of(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Self {
+    pub fn of(args: &SimArgs, options: &SimOptions, seed: u64) -> Self {
         Self {
             seed,
-            protocol: args.protocol.first().copied().unwrap_or_default(),
+            protocol: options.protocols.first().copied().unwrap_or_default(),
             clocks: args.clocks,
-            concurrency,
+            concurrency: options.concurrency,
             kinds: args.kinds.clone(),
             workloads: args.workloads.clone(),
             faults: args.faults.as_ref().map(|faults| faults.0.clone()),
@@ -187,11 +187,11 @@ impl Sum {
 }
 
 /// Runs the seeds that are asked for, with each protocol.
-pub(super) fn run(args: &SimArgs, concurrency: Concurrency) -> Result<(), SimError> {
+pub(super) fn run(args: &SimArgs, options: &SimOptions) -> Result<(), SimError> {
     let seeds = args.from..args.from.saturating_add(args.count);
     let tasks: Vec<Task> = seeds
-        .flat_map(|seed| args.protocol.iter().map(move |protocol| (seed, *protocol)))
-        .map(|(seed, protocol)| Task { protocol, ..Task::of(args, concurrency, seed) })
+        .flat_map(|seed| options.protocols.iter().map(move |protocol| (seed, *protocol)))
+        .map(|(seed, protocol)| Task { protocol, ..Task::of(args, options, seed) })
         .collect();
     let mut sum = Sum::default();
     run_all(&tasks, args.jobs, |task, report| {

@@ -4,11 +4,11 @@
 //! Software Engineering, 2002): leave out halves, then quarters, and so on, while it still fails.
 //! Any violation counts, because one bug may show in several ways.
 
-use meridian_server_harness::simulation::{Concurrency, Report};
+use meridian_server_harness::simulation::Report;
 use meridian_server_node::console::say;
 
 use super::campaign::Task;
-use super::{SimArgs, SimError};
+use super::{SimArgs, SimError, SimOptions};
 
 /// Runs a task, and answers with its report if something is violated.
 fn fails(task: &Task) -> Result<Option<Report>, SimError> {
@@ -16,8 +16,8 @@ fn fails(task: &Task) -> Result<Option<Report>, SimError> {
     Ok((!report.violations.is_empty()).then_some(report))
 }
 
-pub(super) fn run(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Result<(), SimError> {
-    let Some((task, report)) = reduce(Task::of(args, concurrency, seed), fails)? else {
+pub(super) fn run(args: &SimArgs, options: &SimOptions, seed: u64) -> Result<(), SimError> {
+    let Some((task, report)) = reduce(Task::of(args, options, seed), fails)? else {
         say("The seed does not fail.")?;
         return Ok(());
     };
@@ -67,10 +67,10 @@ fn reduce(
 
 #[cfg(test)]
 mod tests {
-    use meridian_txn::CommitProtocol;
+    use meridian_txn::Protocol;
 
     use super::*;
-    use meridian_server_harness::simulation::Clocks;
+    use meridian_server_harness::simulation::{Clocks, Concurrency};
 
     const WORKLOADS: [&str; 3] = ["bank", "lists", "sets"];
 
@@ -87,7 +87,7 @@ mod tests {
         };
         let task = Task {
             seed: 7,
-            protocol: CommitProtocol::TwoPhase,
+            protocol: Protocol::TwoPhase,
             clocks: Clocks::Inside,
             concurrency: Concurrency::default(),
             kinds: None,

@@ -7,18 +7,20 @@ mod campaign;
 mod minimize;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod options;
 
 use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
 use meridian_lab::workloads;
-use meridian_server_harness::simulation::{Clocks, Concurrency, EventLog, Kind, Plan, play};
+use meridian_server_harness::simulation::{Clocks, EventLog, Kind, Plan, play};
 use meridian_server_node::console::say;
 use meridian_server_node::options::protocol;
 use meridian_txn::CommitProtocol;
 
 use self::campaign::Task;
+pub use self::options::SimOptions;
 
 /// The options of `meridian sim`.
 #[derive(Clone, Debug, Args)]
@@ -35,7 +37,8 @@ pub struct SimArgs {
     /// Number of concurrent runs [default: the number of processors]
     #[arg(long, value_name = "N")]
     pub jobs: Option<usize>,
-    /// Commit protocols; a campaign runs each seed with each of them
+    /// Protocols, also `optimistic`, `parallel_commit`, `hlc` and `oracle`; a campaign runs each seed
+    /// with each of them
     #[arg(long, value_name = "NAME,...", default_value = "commit_wait,two_phase,calvin",
           value_delimiter = ',', value_parser = protocol)]
     pub protocol: Vec<CommitProtocol>,
@@ -106,14 +109,15 @@ pub enum SimError {
 /// # Errors
 /// [`SimError`], also when something was violated.
 pub fn run(args: &SimArgs) -> Result<(), SimError> {
-    run_with(args, Concurrency::default())
+    let protocols = args.protocol.iter().copied().map(Into::into).collect();
+    run_with(args, &SimOptions { protocols, ..SimOptions::default() })
 }
 
-/// [`run`] with an isolation level and a lock policy.
+/// [`run`] with any protocol, an isolation level and a lock policy.
 ///
 /// # Errors
 /// As for [`run`].
-pub fn run_with(args: &SimArgs, concurrency: Concurrency) -> Result<(), SimError> {
+pub fn run_with(args: &SimArgs, options: &SimOptions) -> Result<(), SimError> {
     let known = workloads::all();
     for name in args.workloads.iter().flatten() {
         if !known.iter().any(|workload| workload == name) {
@@ -122,19 +126,20 @@ pub fn run_with(args: &SimArgs, concurrency: Concurrency) -> Result<(), SimError
     }
     #[cfg(feature = "mutants")]
     if let Some(name) = &args.mutants {
-        return mutants::hunt(args, concurrency, name);
+        return mutants::hunt(args, options, name);
     }
-    let Some(seed) = args.seed else { return campaign::run(args, concurrency) };
+    let Some(seed) = args.seed else { return campaign::run(args, options) };
     if args.minimize {
-        return minimize::run(args, concurrency, seed);
+        return minimize::run(args, options, seed);
     }
-    one(args, concurrency, seed)
+    one(args, options, seed)
 }
 
 /// One seed, here.
-fn one(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Result<(), SimError> {
-    let protocol = args.protocol.first().copied().unwrap_or_default();
-    let draw = |names: &[_]| Plan::draw(seed, protocol, args.clocks, args.kinds.as_deref(), names);
+fn one(args: &SimArgs, options: &SimOptions, seed: u64) -> Result<(), SimError> {
+    let task @ Task { protocol, concurrency, .. } = Task::of(args, options, seed);
+    let draw =
+        |names: &[_]| Plan::draw_preset(seed, protocol, args.clocks, args.kinds.as_deref(), names);
     let mut plan = draw(&concurrency.workloads(seed));
     if let Some(wanted) = &args.workloads
         && !wanted.iter().any(|name| plan.has_workload(name))
@@ -157,8 +162,7 @@ fn one(args: &SimArgs, concurrency: Concurrency, seed: u64) -> Result<(), SimErr
         say(&report.summary())?;
     }
     if report.has_failed(args.clocks) {
-        let (violations, command) =
-            (report.violations.len(), Task::of(args, concurrency, seed).command());
+        let (violations, command) = (report.violations.len(), task.command());
         return Err(SimError::Violated(format!(
             "{violations} violations. To repeat it:\n    {command} --replay"
         )));

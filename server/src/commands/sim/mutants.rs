@@ -1,20 +1,22 @@
 //! Faults in Meridian's own protocols ([`meridian_truetime::mutants`]) that simulations have to find.
 
 use meridian_lab::checkers::Isolation::{self, ReadCommitted, Snapshot};
-use meridian_server_harness::simulation::{Concurrency, Kind};
+use meridian_server_harness::simulation::Kind;
 use meridian_server_node::console::say;
-use meridian_txn::CommitProtocol::{self, Calvin, CommitWait, TwoPhase};
 use meridian_txn::LockPolicy;
+use meridian_txn::Protocol::{
+    self, Calvin, CommitWait, Hlc, Optimistic, Oracle, ParallelCommit, TwoPhase,
+};
 
 use super::campaign::{Task, run_all};
-use super::{SimArgs, SimError};
+use super::{SimArgs, SimError, SimOptions};
 
 /// A mutant.
 struct Mutant {
     name: &'static str,
     /// What is wrong with it.
     what: &'static str,
-    protocol: CommitProtocol,
+    protocol: Protocol,
     /// Within so many seeds it has to be found.
     within: u64,
     /// With faults of that kind alone.
@@ -29,12 +31,7 @@ struct Mutant {
     lock_policy: Option<LockPolicy>,
 }
 
-const fn mutant(
-    name: &'static str,
-    what: &'static str,
-    protocol: CommitProtocol,
-    within: u64,
-) -> Mutant {
+const fn mutant(name: &'static str, what: &'static str, protocol: Protocol, within: u64) -> Mutant {
     Mutant {
         name,
         what,
@@ -189,10 +186,63 @@ const ALL: &[Mutant] = &[
     mutant("generated-column-not-written", "a write omits generated columns", CommitWait, 100)
         .with_workload("columns")
         .without_faults(),
+    mutant("no-read-validation", "a commit ignores changes of what it has read", Optimistic, 100)
+        .with_workload("lists")
+        .without_faults(),
+    mutant("no-write-validation", "a commit ignores changes of what it writes", Optimistic, 100)
+        .at(Snapshot)
+        .with_workload("counters")
+        .without_faults(),
+    mutant("validate-keys-only", "ranges are not validated", Optimistic, 100)
+        .with_workload("write-skew")
+        .without_faults(),
+    mutant("unlock-after-validation", "validated reads are not locked", Optimistic, 100)
+        .with_workload("lists")
+        .without_faults(),
+    mutant("recovery-aborts-implicit-commit", "recovery always aborts", ParallelCommit, 100)
+        .with_workload("bank")
+        .under(Kind::Crashes),
+    mutant("refusal-not-logged", "a participant votes after recovery", ParallelCommit, 100)
+        .with_workload("bank")
+        .with_policy(LockPolicy::WoundWait)
+        .under(Kind::Pauses),
+    mutant("answer-before-last-vote", "a gateway does not wait for all votes", ParallelCommit, 100)
+        .with_workload("bank")
+        .without_faults(),
+    mutant("finish-before-decide", "votes are deleted before the decision", ParallelCommit, 100)
+        .with_workload("bank")
+        .under(Kind::Crashes),
+    mutant("read-vote-not-logged", "a tablet that was only read logs no vote", ParallelCommit, 200)
+        .with_workload("lists")
+        .under(Kind::Pauses),
+    mutant("no-uncertainty-restart", "a read ignores uncertain versions", Hlc, 100)
+        .with_workload("inserts")
+        .without_faults(),
+    mutant("uncertain-prepare-ignored", "a read ignores uncertain votes", Hlc, 200)
+        .with_workload("sets")
+        .without_faults(),
+    mutant("restart-without-refresh", "a snapshot moves past changed reads", Hlc, 100)
+        .with_workload("lists")
+        .without_faults(),
+    mutant("limit-is-one-epsilon", "a read's uncertainty ends too early", Hlc, 200)
+        .with_workload("inserts")
+        .without_faults(),
+    mutant("oracle-timestamp-cached", "a gateway reuses a timestamp", Oracle, 100)
+        .with_workload("timestamps")
+        .without_faults(),
+    mutant("oracle-goes-back", "the oracle forgets its last timestamp", Oracle, 200)
+        .with_workload("timestamps")
+        .under(Kind::Clocks),
+    mutant("read-skips-oracle", "a snapshot does not ask the oracle", Oracle, 100)
+        .with_workload("inserts")
+        .without_faults(),
+    mutant("commit-above-oracle", "a commit above the oracle does not wait", Oracle, 200)
+        .with_workload("timestamps")
+        .under(Kind::Tablets),
 ];
 
 /// Runs seeds with each until one has violations.
-pub(super) fn hunt(args: &SimArgs, given: Concurrency, wanted: &str) -> Result<(), SimError> {
+pub(super) fn hunt(args: &SimArgs, options: &SimOptions, wanted: &str) -> Result<(), SimError> {
     let mut survivors = Vec::new();
     for Mutant { name, what, protocol, within, kind, has_faults, workload, level, lock_policy } in
         ALL
@@ -200,18 +250,19 @@ pub(super) fn hunt(args: &SimArgs, given: Concurrency, wanted: &str) -> Result<(
         if wanted != "all" && wanted != *name {
             continue;
         }
-        let mut concurrency = given;
-        concurrency.level = level.or(given.level);
-        concurrency.lock_policy = lock_policy.or(given.lock_policy);
+        let mut concurrency = options.concurrency;
+        concurrency.level = level.or(concurrency.level);
+        concurrency.lock_policy = lock_policy.or(concurrency.lock_policy);
         let task = |seed| Task {
             protocol: *protocol,
+            concurrency,
             kinds: kind.map(|kind| vec![kind]),
             workloads: workload
                 .map(|name| vec![name.to_owned()])
                 .or_else(|| args.workloads.clone()),
             faults: (!has_faults).then(Vec::new),
             mutant: Some(name),
-            ..Task::of(args, concurrency, seed)
+            ..Task::of(args, options, seed)
         };
         let tasks: Vec<Task> = (args.from..args.from + within).map(task).collect();
         let (mut found, mut runs) = (None, 0);
