@@ -1,4 +1,6 @@
-//! The paths of released versions, for modules that have moved.
+//! The paths of released versions, for modules that have moved, and conversions of released types.
+
+use crate::experiments::{Preset, Protocol};
 
 #[doc(hidden)]
 pub use crate::experiments::outcome;
@@ -12,6 +14,27 @@ pub use crate::{
     benchmarks as bench, benchmarks as loads, checkers as check, experiments as experiment,
     histories as history,
 };
+
+impl From<Protocol> for Preset {
+    fn from(protocol: Protocol) -> Self {
+        match protocol {
+            Protocol::CommitWait => Self::CommitWait,
+            Protocol::TwoPhase => Self::TwoPhase,
+            Protocol::Calvin => Self::Calvin,
+        }
+    }
+}
+
+/// Keeps only the engine, and whether commits wait.
+impl From<Preset> for Protocol {
+    fn from(preset: Preset) -> Self {
+        match preset.mechanisms() {
+            Some(["truetime", ..]) => Self::CommitWait,
+            Some(_) => Self::TwoPhase,
+            None => Self::Calvin,
+        }
+    }
+}
 
 #[doc(hidden)]
 pub mod report {

@@ -22,18 +22,21 @@ pub enum RetryCause {
     ReadValidation,
     /// Its locks were lost in a split, a change of leaders or a timeout.
     LostLocks,
+    /// Under hybrid clocks, its snapshot lacked a write that may have been acknowledged before.
+    Uncertainty,
     /// Anything else, such as an unavailable node or a changed schema.
     #[serde(other)]
     Other,
 }
 
 impl RetryCause {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Wound,
         Self::Deadlock,
         Self::WriteConflict,
         Self::ReadValidation,
         Self::LostLocks,
+        Self::Uncertainty,
         Self::Other,
     ];
 
@@ -44,6 +47,7 @@ impl RetryCause {
             Self::WriteConflict => "write_conflict",
             Self::ReadValidation => "read_validation",
             Self::LostLocks => "lost_locks",
+            Self::Uncertainty => "uncertainty",
             Self::Other => "other",
         }
     }

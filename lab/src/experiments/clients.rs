@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::workload::Problem;
-use super::{IsolationLevel, IsolationMode, LockPolicy, Settings};
+use super::{IsolationLevel, IsolationMode, LockPolicy, Preset, Settings};
 
 pub(super) const KEYS: [&str; 5] =
     ["url", "in-place", "failover", "isolation-level", "isolation_level"];
@@ -29,6 +29,9 @@ pub struct ClientSettings {
     /// The lock policy of a simulated cluster.
     #[serde(alias = "lock_policy")]
     pub lock_policy: LockPolicy,
+    /// If set, it takes the place of [`Settings::protocol`], which must be its conversion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<Preset>,
 }
 
 impl ClientSettings {

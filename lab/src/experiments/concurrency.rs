@@ -96,7 +96,12 @@ impl ClientSettings {
         if self.isolation == IsolationMode::Serializable || settings.protocol == Protocol::Calvin {
             return IsolationLevel::Serializable;
         }
-        self.isolation_level.unwrap_or(IsolationLevel::ReadCommitted)
+        match self.isolation_level.unwrap_or(IsolationLevel::ReadCommitted) {
+            IsolationLevel::ReadCommitted if self.preset(settings).is_optimistic() => {
+                IsolationLevel::RepeatableRead
+            }
+            level => level,
+        }
     }
 
     /// The lock policy of a simulated cluster. Calvin has none.

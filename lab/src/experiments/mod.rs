@@ -23,7 +23,9 @@ mod concurrency;
 pub(crate) mod effects;
 mod limits;
 pub mod outcome;
+mod preset;
 mod settings;
+mod suite;
 mod sweep;
 mod workload;
 
@@ -34,7 +36,10 @@ pub use bandwidth::Bandwidth;
 pub use clients::ClientSettings;
 pub use concurrency::{IsolationLevel, IsolationMode, LockPolicy};
 pub use limits::{MAX_CLIENTS, MAX_NODES};
+pub(crate) use preset::PRESET_KEYS;
+pub use preset::Preset;
 pub use settings::{Clocks, Fault, FaultKind, Protocol, Service, Settings, Span, region_list};
+pub use suite::{Part, Suite};
 pub use sweep::Experiment;
 pub use workload::{Load, MICRO, WORKLOADS};
 
@@ -47,6 +52,18 @@ pub struct ExperimentError {
     pub line: Option<usize>,
     /// What is wrong there.
     pub problem: String,
+}
+
+impl ExperimentError {
+    fn of_toml(file: &str, text: &str, error: &toml::de::Error) -> Self {
+        let line = error.span().map(|span| line_at(text, span.start));
+        Self { file: file.to_owned(), line, problem: error.message().to_owned() }
+    }
+}
+
+/// The line of a byte offset, from 1.
+fn line_at(text: &str, offset: usize) -> usize {
+    text.get(..offset).map_or(1, |before| before.matches('\n').count() + 1)
 }
 
 impl fmt::Display for ExperimentError {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{IsolationLevel, LockPolicy, Settings};
+use super::{IsolationLevel, LockPolicy, Preset, Settings};
 use crate::benchmarks::anomalies::AnomalyCounts;
 use crate::benchmarks::{Downtime, Measured, Retries, StatementTotals, Tally};
 
@@ -48,6 +48,8 @@ pub struct ClusterState {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunDetails {
+    /// The protocol of a simulated cluster.
+    pub preset: Option<Preset>,
     /// The cluster that was measured.
     pub cluster: ClusterState,
     /// The statements of the scripts.
@@ -98,6 +100,13 @@ pub struct Run {
     pub settings: Settings,
     /// Its results.
     pub outcome: Outcome,
+}
+
+impl Run {
+    /// Without details, only the released protocols are told apart.
+    pub(crate) fn preset(&self, details: Option<&RunDetails>) -> Preset {
+        details.and_then(|it| it.preset).unwrap_or(self.settings.protocol.into())
+    }
 }
 
 /// An experiment that has run, perhaps in part.

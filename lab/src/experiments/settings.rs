@@ -7,7 +7,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::workload::Problem;
-use super::{Bandwidth, Load, MICRO};
+use super::{Bandwidth, Load, MICRO, Preset};
 
 /// With more loss, nodes would take each other for dead.
 const MAX_LOSS: f64 = 0.2;
@@ -82,11 +82,7 @@ impl Protocol {
     /// As files have it.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Self::CommitWait => "commit_wait",
-            Self::TwoPhase => "two_phase",
-            Self::Calvin => "calvin",
-        }
+        Preset::from(self).name()
     }
 }
 
@@ -183,7 +179,7 @@ pub struct Settings {
     /// The bandwidth of each direction between two nodes; unlimited if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bandwidth>,
-    /// How transactions commit.
+    /// The engine, and whether commits wait. [`ClientSettings::preset`](super::ClientSettings::preset) is exact.
     pub protocol: Protocol,
     /// How long the epochs of `calvin` are.
     pub epoch: Span,

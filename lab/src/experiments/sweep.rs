@@ -10,7 +10,8 @@ use toml::de::{DeTable, DeValue};
 use super::clients::{self, server_name};
 use super::concurrency::CLUSTER_KEYS;
 use super::limits::{MAX_COMBINATIONS, MAX_RUNS};
-use super::{ClientSettings, ExperimentError, Settings, effects};
+use super::preset::{Choice, PRESET_KEYS};
+use super::{ClientSettings, ExperimentError, Settings, effects, line_at};
 
 /// An experiment: its runs, and what tells them apart.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,22 +41,13 @@ impl Experiment {
     /// # Errors
     /// [`ExperimentError`] for the first thing that is wrong.
     pub fn read(file: &str, text: &str) -> Result<Self, ExperimentError> {
-        let line = |span: Option<Range<usize>>| {
-            span.map(|span| {
-                text.get(..span.start).map_or(1, |before| before.matches('\n').count() + 1)
-            })
-        };
-        let failed = |error: toml::de::Error| ExperimentError {
-            file: file.to_owned(),
-            line: line(error.span()),
-            problem: error.message().to_owned(),
-        };
+        let failed = |error| ExperimentError::of_toml(file, text, &error);
         let mut table = DeTable::parse(text).map_err(failed)?;
         let (urls, ignored) = prepare_for_servers(table.get_mut());
         let mut lines = BTreeMap::new();
         let mut lists = Vec::new();
         visit(table.get_ref(), None, &mut |(parent, key), value, span| {
-            let at = line(Some(span.clone())).unwrap_or(1);
+            let at = line_at(text, span.start);
             lines.entry(key.clone()).or_insert(at);
             if let Some(parent) = &parent {
                 lines.insert(format!("{parent}.{key}"), at);
@@ -76,7 +68,7 @@ impl Experiment {
             clients: Vec::new(),
             ignored,
         };
-        let further_keys = || clients::KEYS.into_iter().chain(CLUSTER_KEYS);
+        let further_keys = || clients::KEYS.into_iter().chain(CLUSTER_KEYS).chain(PRESET_KEYS);
         if let Some(key) =
             further_keys().find(|it| experiment.lines.contains_key(&format!("workload.{it}")))
         {
@@ -100,13 +92,16 @@ impl Experiment {
                 rest /= of;
             }
             values.reverse();
-            let clients = ClientSettings::deserialize(toml::de::Deserializer::from(table.clone()))
-                .map_err(failed)?;
+            let keys = || toml::de::Deserializer::from(table.clone());
+            let mut clients = ClientSettings::deserialize(keys()).map_err(failed)?;
+            let preset = Choice::deserialize(keys()).map_err(failed)?.preset();
+            let preset = preset.map_err(|(key, problem)| experiment.error(key, &problem))?;
+            clients.protocol = clients.url.is_none().then_some(preset);
             for key in further_keys() {
                 table.get_mut().remove(key);
             }
             let settings = Settings::deserialize(toml::de::Deserializer::from(table));
-            let mut settings = settings.map_err(failed)?;
+            let mut settings = Settings { protocol: preset.into(), ..settings.map_err(failed)? };
             let load = &mut settings.workload;
             if load.name.is_empty() && (load.setup.is_some() || !load.script.is_empty()) {
                 "script".clone_into(&mut load.name);

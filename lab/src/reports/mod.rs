@@ -18,7 +18,7 @@ mod warnings;
 
 pub use concurrency::{conflicts, guarantees};
 pub use downtime::downtime;
-pub use page::{page, page_with_details};
+pub use page::{page, page_with_details, suite_page};
 pub use plots::{Plot, plots, plots_with_details};
 pub use rows::{COLUMNS, Row, csv, csv_with_details, records, rows};
 pub use sheet::Sheet;
@@ -29,33 +29,39 @@ pub use warnings::warnings;
 
 use std::time::Duration;
 
-use crate::experiments::Protocol;
-use crate::experiments::outcome::{Results, Run};
+use crate::experiments::outcome::{Results, Run, RunDetails};
+use crate::experiments::{Preset, Protocol};
 
 /// Sentences that state a comparison of protocols over ε; none for other experiments.
 #[must_use]
 pub fn findings(results: &Results) -> Vec<String> {
-    plots::findings(results, &summary::cells(results))
+    findings_with_details(results, &[])
+}
+
+/// The same, with the protocols that the details of each run name.
+#[must_use]
+pub fn findings_with_details(results: &Results, details: &[RunDetails]) -> Vec<String> {
+    plots::findings(results, &summary::cells_with_details(results, details))
 }
 
 impl Protocol {
     /// The consistency that the protocol guarantees.
     #[must_use]
     pub fn guarantee(self) -> &'static str {
-        match self {
-            Self::CommitWait => "external consistency while clocks keep their bound",
-            Self::TwoPhase => "serializability",
-            Self::Calvin => "strict serializability regardless of clocks",
-        }
+        Preset::from(self).guarantee()
     }
 }
 
 /// A protocol's name in prose and legends.
-fn protocol_label(protocol: Protocol) -> &'static str {
+fn protocol_label(protocol: Preset) -> &'static str {
     match protocol {
-        Protocol::CommitWait => "commit wait",
-        Protocol::TwoPhase => "plain 2PC",
-        Protocol::Calvin => "Calvin",
+        Preset::CommitWait => "commit wait",
+        Preset::TwoPhase => "plain 2PC",
+        Preset::Calvin => "Calvin",
+        Preset::Optimistic => "optimistic",
+        Preset::ParallelCommit => "parallel commit",
+        Preset::Hlc => "hybrid clocks",
+        Preset::Oracle => "oracle",
     }
 }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::plots::{findings, headline_count};
-use super::summary::cells;
+use super::summary::cells_with_details;
 use super::warnings::runs_where;
 use super::{Plot, conflicts, distinct, downtime, escaped, statements, tables, warnings};
-use crate::experiments::Settings;
 use crate::experiments::outcome::{ClusterState, Results, Run, RunDetails};
+use crate::experiments::{Settings, Suite};
 
 const STYLE: &str = "\
 body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #1a1a1a; background: white }
@@ -47,14 +47,8 @@ pub fn page(results: &Results, plots: &[Plot]) -> String {
 #[must_use]
 pub fn page_with_details(results: &Results, plots: &[Plot], runs: &[RunDetails]) -> String {
     let settings = results.runs.first().map(|run| &run.settings);
-    let title = settings.map(|settings| settings.title.as_str()).filter(|title| !title.is_empty());
-    let title = escaped(title.unwrap_or(&results.name));
-    let cells = cells(results);
-    let mut page = format!(
-        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n\
-         <style>{STYLE}</style>\n</head>\n<body>\n<h1>{title}</h1>\n"
-    );
+    let cells = cells_with_details(results, runs);
+    let mut page = head(title(results));
     let (done, planned) = (results.runs.len(), results.planned);
     if done < planned {
         page += &format!("<p><strong>{done} of {planned} runs are done.</strong></p>\n");
@@ -64,10 +58,7 @@ pub fn page_with_details(results: &Results, plots: &[Plot], runs: &[RunDetails])
         page += &format!("<p class=\"findings\">{}</p>\n", escaped(&findings.join(" ")));
     }
     page += &violations(results);
-    let about = settings.map_or("", |settings| &settings.about).split("\n\n").map(str::trim);
-    page.extend(
-        about.filter(|text| !text.is_empty()).map(|text| format!("<p>{}</p>\n", escaped(text))),
-    );
+    page += &paragraphs(about(results));
     let (headlines, others) = plots.split_at(headline_count(plots));
     page.extend(headlines.iter().map(figure));
     if !settings.is_some_and(Settings::is_on_server) {
@@ -104,6 +95,56 @@ pub fn page_with_details(results: &Results, plots: &[Plot], runs: &[RunDetails])
         escaped(&results.version),
         escaped(&results.text)
     )
+}
+
+/// The page of a suite: the chosen plots of each finished part, and a link to its own page.
+#[must_use]
+pub fn suite_page(suite: &Suite, finished: &[(Results, Vec<Plot>)]) -> String {
+    let mut page = head(&suite.title) + &paragraphs(&suite.about);
+    for (part, (results, plots)) in suite.parts.iter().zip(finished) {
+        page += &format!("<h2>{}</h2>\n{}", escaped(title(results)), paragraphs(about(results)));
+        page += &violations(results);
+        if part.plots.is_empty() {
+            page.extend(plots[..headline_count(plots)].iter().map(figure));
+        }
+        for name in &part.plots {
+            let chosen: String =
+                plots.iter().filter(|it| it.name.starts_with(name)).map(figure).collect();
+            page += &if chosen.is_empty() {
+                paragraphs(&format!("There is no plot {name}."))
+            } else {
+                chosen
+            };
+        }
+        page += &format!(
+            "<p><a href=\"{}/report.html\">All numbers, plots and warnings</a></p>\n",
+            part.folder()
+        );
+    }
+    page + "</body>\n</html>\n"
+}
+
+fn head(title: &str) -> String {
+    let title = escaped(title);
+    format!(
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n\
+         <style>{STYLE}</style>\n</head>\n<body>\n<h1>{title}</h1>\n"
+    )
+}
+
+fn title(results: &Results) -> &str {
+    let title = results.runs.first().map(|run| &run.settings.title);
+    title.filter(|it| !it.is_empty()).unwrap_or(&results.name)
+}
+
+fn about(results: &Results) -> &str {
+    results.runs.first().map_or("", |run| &run.settings.about)
+}
+
+fn paragraphs(text: &str) -> String {
+    let all = text.split("\n\n").map(str::trim).filter(|it| !it.is_empty());
+    all.map(|it| format!("<p>{}</p>\n", escaped(it))).collect()
 }
 
 /// Each server, placement and setting of the clocks, with the runs that had it.

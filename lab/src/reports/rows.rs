@@ -66,7 +66,11 @@ pub const COLUMNS: [(&str, usize); 37] = [
 
 /// The index of a column in [`COLUMNS`].
 pub(super) fn column(name: &str) -> usize {
-    COLUMNS.iter().position(|(known, _)| *known == name).expect("the column exists")
+    find_column(name).expect("the column exists")
+}
+
+pub(super) fn find_column(name: &str) -> Option<usize> {
+    COLUMNS.iter().position(|(known, _)| *known == name)
 }
 
 /// The columns that are quantiles of the latency.
@@ -252,7 +256,7 @@ pub fn csv_with_details(results: &Results, details: &[RunDetails]) -> String {
         let (run, details) = (&results.runs[row.run - 1], details.get(row.run - 1));
         let texts = concurrency::texts(run, details).into_iter().take(texts.len()).map(field);
         let numbers = numbers.iter().map(|(name, digits)| {
-            formatted(details.and_then(|it| concurrency::number(scope, it, name)), *digits)
+            formatted(details.and_then(|it| concurrency::number(scope, run, it, name)), *digits)
         });
         let _ =
             writeln!(text, "{}", fields.chain(texts).chain(numbers).collect::<Vec<_>>().join(","));

@@ -1,9 +1,11 @@
 //! One row for each configuration, transaction type and region, over all repetitions.
 
 use super::interval::{ci95, mean};
-use super::rows::{COLUMNS, QUANTILES, Scope, column, field, formatted, further_columns};
+use super::rows::{
+    COLUMNS, QUANTILES, Scope, column, field, find_column, formatted, further_columns,
+};
 use super::{concurrency, millis};
-use crate::experiments::Protocol;
+use crate::experiments::Preset;
 use crate::experiments::outcome::{Results, Run, RunDetails};
 
 /// A row of the summary. Times are in milliseconds.
@@ -59,15 +61,15 @@ impl<'a> Cell<'a> {
     }
 
     pub fn number(&self, name: &str) -> Option<f64> {
-        self.row.numbers[column(name)]
+        find_column(name).map_or_else(|| mean(&self.samples(name)), |at| self.row.numbers[at])
     }
 
     pub fn ci95(&self, name: &str) -> Option<f64> {
-        self.row.ci95[column(name)]
+        find_column(name).map_or_else(|| ci95(&self.samples(name)), |at| self.row.ci95[at])
     }
 
-    pub fn protocol(&self) -> Protocol {
-        self.runs[0].settings.protocol
+    pub fn protocol(&self) -> Preset {
+        self.runs[0].preset(self.details.first())
     }
 }
 
@@ -177,7 +179,7 @@ mod tests {
             ("p50_ms", "1.000"),
             ("p50_ms_ci95", "50.825"),
             ("max_ms", "9.000"),
-            ("guarantee", Protocol::CommitWait.guarantee()),
+            ("guarantee", Preset::CommitWait.guarantee()),
         ] {
             assert_eq!(rows[0][name], expected, "{name}");
         }

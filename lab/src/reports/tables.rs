@@ -10,7 +10,7 @@ use crate::experiments::outcome::{Results, RunDetails};
 const MAX_ROWS: usize = 2_000;
 
 /// The columns of the summary: name, heading and decimals.
-const SUMMARY: [(&str, &str, usize); 15] = [
+const SUMMARY: [(&str, &str, usize); 16] = [
     ("count", "count", 0),
     ("per_second", "per second", 1),
     ("mean_ms", "mean", 1),
@@ -18,6 +18,7 @@ const SUMMARY: [(&str, &str, usize); 15] = [
     ("p95_ms", "p95", 1),
     ("p99_ms", "p99", 1),
     ("floor_ms", "lower bound", 1),
+    ("cross_region_bytes", "cross-region bytes", 0),
     ("rolled_back", "rolled back", 0),
     ("retries", "retries", 0),
     ("failed", "failed", 0),

@@ -192,8 +192,9 @@ impl Timeline {
     pub fn svg(&self) -> String {
         let ends = self.arrows.iter().map(|arrow| arrow.arrived).chain([self.ended]);
         let last = ends.chain(self.commit).max().unwrap_or(1).max(1);
-        // What comes after the answer is shown in part.
-        let last = millis(last.min(self.ended * 5 / 4).max(1));
+        // What comes after the answer is shown up to the last step.
+        let steps = self.steps.iter().map(|step| step.at);
+        let last = millis(steps.fold(last.min(self.ended * 5 / 4), i64::max).max(1));
         let mut drawing = Drawing { of: self, last, svg: String::new() };
         drawing.text((LEFT, 24.0), "font-size=\"17\"", &self.title);
         drawing.grid();

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_lab::checkers::Level;
+use meridian_lab::checkers::Order;
 use meridian_server_node::cluster::Cluster;
 use meridian_storage::TabletId;
 use meridian_truetime::{Env, World};
-use meridian_txn::{CommitProtocol, Node, TabletStatus, convergence};
+use meridian_txn::{Node, Protocol, TabletStatus, TimestampSource, convergence};
 
 /// A statement may need several commit waits and a failover, so a client's timeout grows by this
 /// many times ε.
@@ -24,11 +24,12 @@ pub(crate) fn client_env(world: &World, client: u64) -> Env {
     world.node(u64::MAX / 2 + client)
 }
 
-/// The isolation level that a protocol promises.
-pub(crate) fn promised_level(protocol: CommitProtocol) -> Level {
-    match protocol {
-        CommitProtocol::CommitWait | CommitProtocol::Calvin => Level::StrictSerializable,
-        CommitProtocol::TwoPhase => Level::StrongSession,
+/// The order of transactions that a protocol promises.
+pub(crate) fn promised_order(protocol: Protocol) -> Order {
+    match protocol.mechanisms().map(|it| it.timestamps) {
+        Some(TimestampSource::Local) => Order::Session,
+        Some(TimestampSource::Hlc) => Order::PerKey,
+        _ => Order::RealTime,
     }
 }
 

@@ -1,20 +1,22 @@
 //! Plots of anomalies, and of retries by cause, along a sweep.
 
+use super::bars;
 use super::facets::{Detail, Facets, MAX_PANELS, key_label};
 use super::figure::{Figure, Grid, OTHER_STYLES, Panel, Point, Series, Style, Symbol, extent};
 use super::scale::Scale;
 use super::sweep::Axis;
 use crate::benchmarks::RetryCause;
-use crate::reports::interval::{ci95, mean};
 use crate::reports::summary::Cell;
 
 /// A column's count for each successful transaction.
+fn rate(cell: &Cell<'_>, column: &str) -> Option<Point> {
+    let count = cell.number("count").filter(|it| *it > 0.0)?;
+    let (y, y_error) = (cell.number(column)? / count, cell.ci95(column).unwrap_or(0.0) / count);
+    Some(Point { y, y_error, ..Point::default() })
+}
+
 fn per_transaction<'a>(cells: &[&'a Cell<'a>], axis: &Axis, column: &str, style: Style) -> Series {
-    let point = |cell: &Cell<'_>| {
-        let (samples, count) = (cell.samples(column), cell.number("count").filter(|it| *it > 0.0)?);
-        let (y, y_error) = (mean(&samples)? / count, ci95(&samples).unwrap_or(0.0) / count);
-        Some(Point { x: axis.position(cell), y, y_error, ..Point::default() })
-    };
+    let point = |cell: &Cell<'_>| Some(Point { x: axis.position(cell), ..rate(cell, column)? });
     let points = axis.sorted(cells).into_iter().filter_map(point).collect();
     if axis.is_numeric {
         Series::joined(style, points)
@@ -34,6 +36,16 @@ pub(super) fn anomalies<'a>(
     if cells.is_empty() {
         return None;
     }
+    let kinds = [("lost_updates", "Lost updates"), ("write_skews", "Write skew")];
+    let title = format!("Anomalies by {}", key_label(&axis.key));
+    if bars::suit(&cells, axis) {
+        let facets = Facets::new(keys, &cells, None, Detail::Transaction);
+        let grids = kinds.map(|(column, heading)| Grid {
+            heading: heading.to_owned(),
+            ..bars::plain(&facets, "share of transactions", |cell| rate(cell, column))
+        });
+        return Some(bars::figure("anomalies", &title, grids.into(), facets.notes));
+    }
     let facets = Facets::new(keys, &cells, Some(axis.at), Detail::Transaction);
     let grid = |(column, heading): (&str, &str)| Grid {
         heading: heading.to_owned(),
@@ -47,9 +59,9 @@ pub(super) fn anomalies<'a>(
     };
     Some(Figure {
         name: "anomalies".to_owned(),
-        title: format!("Anomalies by {}", key_label(&axis.key)),
+        title,
         legend: facets.legend(),
-        grids: [("lost_updates", "Lost updates"), ("write_skews", "Write skew")].map(grid).into(),
+        grids: kinds.map(grid).into(),
         notes: facets.notes,
     })
 }
@@ -63,6 +75,25 @@ pub(super) fn retries<'a>(keys: &[String], cells: &[&'a Cell<'a>], axis: &Axis) 
     });
     if causes.is_empty() {
         return None;
+    }
+    let title = format!("Causes of retries by {}", key_label(&axis.key));
+    let label = "retries per transaction";
+    let legend = |symbol: fn(Style) -> Symbol| {
+        causes
+            .iter()
+            .map(|(cause, style)| (symbol(*style), cause.name().replace('_', " ")))
+            .collect()
+    };
+    if bars::suit(cells, axis) {
+        let facets = Facets::new(keys, cells, None, Detail::Transaction);
+        let grid = bars::stacked(&facets, label, |cell| {
+            causes
+                .iter()
+                .map(|(cause, style)| Some((style.colour, rate(cell, &column(*cause))?.y)))
+                .collect()
+        });
+        let figure = bars::figure("retries", &title, vec![grid], facets.notes);
+        return Some(Figure { legend: legend(|style| Symbol::Fill(style.colour)), ..figure });
     }
     let mut facets = Facets::new(keys, cells, Some(axis.at), Detail::Transaction);
     let mut panels = Vec::new();
@@ -82,17 +113,15 @@ pub(super) fn retries<'a>(keys: &[String], cells: &[&'a Cell<'a>], axis: &Axis) 
     let grid = Grid {
         heading: String::new(),
         x: axis.scale(cells, true),
-        y: Scale::linear("retries per transaction", &extent(&panels).1),
+        y: Scale::linear(label, &extent(&panels).1),
         columns: if facets.series.len() > 1 { facets.series.len().min(3) } else { facets.columns },
         height: 150,
         panels,
     };
-    let legend =
-        causes.iter().map(|(cause, style)| (Symbol::Line(*style), cause.name().replace('_', " ")));
     Some(Figure {
         name: "retries".to_owned(),
-        title: format!("Causes of retries by {}", key_label(&axis.key)),
-        legend: legend.collect(),
+        title,
+        legend: legend(Symbol::Line),
         grids: vec![grid],
         notes: facets.notes,
     })

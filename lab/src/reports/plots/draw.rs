@@ -7,7 +7,7 @@ use plotters::element::DashedPathElement;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use super::figure::{BAND, Figure, Grid, Marker, Panel, Point, Style, Symbol};
+use super::figure::{BAND, Figure, Grid, Marker, Panel, Point, Series, Style, Symbol};
 use super::scale::Scale;
 use super::text::{LABEL, TICK, TITLE, shortened, width, wrapped};
 use crate::reports::rounded;
@@ -25,6 +25,8 @@ const GAP: i32 = 18;
 const TICKS: i32 = 24;
 /// The widest label of a tick on the y axis.
 const MAX_TICK_WIDTH: i32 = 170;
+/// Half the distance between markers that stand side by side.
+const NUDGE: i32 = 5;
 
 const INK: RGBColor = RGBColor(26, 26, 26);
 const GREY: RGBColor = RGBColor(90, 90, 90);
@@ -69,7 +71,9 @@ fn draw(figure: &Figure, svg: &mut String, height: i32) -> Drawn<i32> {
     area.fill(&WHITE)?;
     let mut top =
         paragraph(&area, &figure.title, MARGIN, TITLE, &font(TITLE, INK, FontStyle::Bold))?;
-    top = legend(&area, &figure.legend, top + 4)?;
+    if !figure.legend.is_empty() {
+        top = legend(&area, &figure.legend, top + 4)?;
+    }
     for panels in &figure.grids {
         top = grid(&area, panels, top + 8)?;
     }
@@ -190,14 +194,31 @@ fn panel(
         path.dedup();
         line(area, path, series.style)?;
     }
+    marks(area, panel, at)
+}
+
+/// Draws the points of a panel; `at` gives their pixels.
+fn marks(area: &Area<'_>, panel: &Panel, at: impl Fn(f64, f64) -> Pixel) -> Drawn {
+    let is_crowded = panel.is_crowded();
     // The first series has the solid line and the smallest marker, so that coinciding series stay
     // visible with its line at the bottom and its markers on top.
-    for series in panel.series.iter().rev() {
+    for (index, series) in panel.series.iter().enumerate().rev() {
         for Point { x, y, x_error, y_error, is_saturated } in series.points.iter().copied() {
             let colour = series.style.colour;
             error_bar(area, [at(x, y - y_error), at(x, y + y_error)], (3, 0), colour)?;
             error_bar(area, [at(x - x_error, y), at(x + x_error, y)], (0, 3), colour)?;
-            marker(area, at(x, y), series.style)?;
+            let (left, top) = at(x, y);
+            let coinciding = |others: &[Series]| {
+                let pixels = others.iter().flat_map(|it| &it.points).map(|it| at(it.x, it.y));
+                i32::try_from(
+                    pixels
+                        .filter(|it| is_crowded && it.0 == left && (it.1 - top).abs() <= NUDGE)
+                        .count(),
+                )
+            };
+            let shift =
+                coinciding(&panel.series[..index])? - coinciding(&panel.series[index + 1..])?;
+            marker(area, (left + shift * NUDGE, top), series.style)?;
             if is_saturated {
                 saturated(area, at(x, y))?;
             }
@@ -247,6 +268,9 @@ fn marker(area: &Area<'_>, (x, y): Pixel, style: Style) -> Drawn {
         Some(Marker::Wedge) => {
             area.draw(&Polygon::new(polygon(&[(-5, -4), (0, 5), (5, -4)]), filled))
         }
+        Some(Marker::Plus) => [[(-5, 0), (5, 0)], [(0, -5), (0, 5)]]
+            .iter()
+            .try_for_each(|ends| area.draw(&PathElement::new(polygon(ends), hollow))),
         Some(Marker::Diamond) => {
             area.draw(&Polygon::new(polygon(&[(-5, 0), (0, -5), (5, 0), (0, 5)]), filled))
         }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::facets::{Detail, Facets, topology_label};
-use super::figure::{Figure, Grid, Panel, Point, Series, extent};
+use super::figure::{Figure, Grid, MAX_OVERLAID, Panel, Point, Series, extent};
 use super::scale::{Scale, bounds};
 use super::sweep::{Axis, MEDIAN, Measure, REVERSED};
-use crate::experiments::Protocol;
 use crate::experiments::outcome::Results;
+use crate::experiments::{PRESET_KEYS, Preset};
 use crate::reports::summary::{Cell, keys};
 use crate::reports::warnings::LEAST_SAMPLES;
 use crate::reports::{caveats, distinct, enumerated, is_pairs, millis, protocol_label, rounded};
@@ -59,7 +59,7 @@ impl<'a> Comparison<'a> {
     pub fn of(keys: &[String], cells: &'a [Cell<'a>]) -> Option<Self> {
         let (pair_cells, cells): (Vec<_>, Vec<_>) =
             cells.iter().partition(|cell| is_pairs(&cell.runs[0]));
-        Axis::named(keys, &cells, "protocol")?;
+        PRESET_KEYS.iter().find_map(|key| Axis::named(keys, &cells, key))?;
         let axis = Axis::named(keys, &cells, "epsilon")?;
         let latency = Facets::regional(keys, &cells, Some(axis.at));
         let pairs = Facets::new(keys, &pair_cells, Some(axis.at), Detail::Configuration);
@@ -67,15 +67,17 @@ impl<'a> Comparison<'a> {
     }
 
     fn knee(&self, cells: &[&'a Cell<'a>]) -> Option<f64> {
-        let is_commit_wait = cells.first()?.protocol() == Protocol::CommitWait;
+        let is_commit_wait = cells.first()?.protocol() == Preset::CommitWait;
         knee(&self.axis.points(cells, MEDIAN.column)).filter(|_| is_commit_wait)
     }
 
     fn panels(&self, facets: &Facets<'a>, measure: Measure) -> Vec<Panel> {
+        // Among many protocols, the rule would not say whose wait it marks.
+        let has_rule = measure.column == MEDIAN.column && facets.series.len() <= MAX_OVERLAID;
         facets.panels(|panel, at, cells| {
             let points = self.axis.points(cells, measure.column);
             panel.series.push(Series::joined(facets.series[at].0, points));
-            if let Some(knee) = self.knee(cells).filter(|_| measure.column == MEDIAN.column) {
+            if let Some(knee) = self.knee(cells).filter(|_| has_rule) {
                 panel.rule = Some((knee, format!("wait costs from {} ms", rounded(knee))));
             }
         })
@@ -92,7 +94,7 @@ impl<'a> Comparison<'a> {
                 .collect();
         }
         let mut notes = vec![format!("The {apart}")];
-        if cells.iter().any(|cell| cell.protocol() == Protocol::Calvin) {
+        if cells.iter().any(|cell| cell.protocol() == Preset::Calvin) {
             notes.push("Calvin does not use ε, but its epochs follow the local clocks, so this offset affects its latency.".to_owned());
         }
         notes
@@ -179,7 +181,7 @@ impl<'a> Comparison<'a> {
         let (least, most) =
             bounds(&cells().map(|cell| self.axis.position(cell)).collect::<Vec<_>>());
         let at = |epsilon: f64| {
-            let mut medians: BTreeMap<Protocol, Vec<f64>> = BTreeMap::new();
+            let mut medians: BTreeMap<Preset, Vec<f64>> = BTreeMap::new();
             for cell in cells().filter(|cell| self.axis.position(cell).total_cmp(&epsilon).is_eq())
             {
                 // A range that omits a run without results would flatter its protocol.
@@ -291,6 +293,7 @@ pub(in crate::reports) fn findings<'a>(results: &Results, cells: &'a [Cell<'a>])
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::experiments::Protocol;
     use crate::reports::fixtures::{done, results};
     use crate::reports::summary::cells;
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::figure::{OTHER_STYLES, Panel, Style, Symbol};
-use crate::experiments::Span;
+use crate::experiments::{PRESET_KEYS, Span};
 use crate::reports::interval::mean;
 use crate::reports::summary::Cell;
 use crate::reports::{caveats, distinct, enumerated, millis, protocol_label};
@@ -34,6 +34,8 @@ pub(super) enum Detail {
     Transaction,
     /// By transaction type and region.
     Region,
+    /// By region, for what all transaction types have in common.
+    RegionOnly,
 }
 
 /// The rows of one panel, by the index of their series.
@@ -143,7 +145,7 @@ impl<'a> Facets<'a> {
             (!caveats.is_empty()).then(|| format!("In some runs, {}.", enumerated(&caveats)));
         let is_on_servers = cells.iter().any(|cell| cell.runs[0].settings.is_on_server());
         let has_regions = cells.iter().any(|cell| !cell.scope.is_total);
-        let by_region = detail == Detail::Region && has_regions;
+        let by_region = matches!(detail, Detail::Region | Detail::RegionOnly) && has_regions;
         let mut cells = cells.to_vec();
         cells.retain(|cell| match detail {
             Detail::Configuration => cell.scope.is_first,
@@ -161,7 +163,7 @@ impl<'a> Facets<'a> {
 
         let mut protocols = distinct(cells.iter().map(|cell| cell.protocol()));
         protocols.sort_unstable();
-        let is_protocol = |dimension: &Dimension| matches!(dimension, Dimension::Key(at) if keys[*at] == "protocol");
+        let is_protocol = |dimension: &Dimension| matches!(dimension, Dimension::Key(at) if PRESET_KEYS.contains(&keys[*at].as_str()));
         dimensions.retain(|dimension| !is_protocol(dimension));
         // Values that never meet in one panel, such as operations, make poor series.
         let other = dimensions.iter().copied().rev().find(|dimension| {
@@ -177,7 +179,7 @@ impl<'a> Facets<'a> {
             None => protocols.iter().position(|protocol| *protocol == cell.protocol()),
         };
         let mut series = BTreeMap::new();
-        if detail != Detail::Configuration {
+        if matches!(detail, Detail::Transaction | Detail::Region) {
             dimensions.insert(0, Dimension::Transaction);
         }
 
@@ -252,6 +254,7 @@ fn columns(panels: usize, last: usize) -> usize {
         (0..=3, _) => panels.max(1),
         (_, 3 | 4) if panels.is_multiple_of(last) => last,
         (4 | 6, 2) | (4, _) => 2,
+        (_, 6) => 3,
         (_, 2) | (10.., _) => 4,
         _ => 3,
     }

@@ -1,11 +1,13 @@
-//! Throughput and latency over time, for experiments with faults.
+//! Throughput and latency over time, and stalls, for experiments with faults.
 
+use super::bars;
 use super::facets::{Detail, Facets};
 use super::figure::{BAND, Figure, Grid, Point, Series, Symbol, extent};
 use super::scale::Scale;
 use super::sweep::{LOG_RATIO, MEDIAN, THROUGHPUT};
 use crate::benchmarks::Second;
 use crate::experiments::{Fault, FaultKind};
+use crate::reports::interval::{ci95, mean};
 use crate::reports::summary::Cell;
 use crate::reports::{distinct, enumerated, float, millis};
 
@@ -38,14 +40,34 @@ pub(super) fn figures<'a>(keys: &[String], cells: &[&'a Cell<'a>]) -> Vec<Figure
             notes: facets.notes.clone(),
         }
     };
-    vec![
+    let mut figures = vec![
         figure("over-time", "Transactions in each second", THROUGHPUT.label, |second| {
             Some(float(second.count))
         }),
         figure("latency-over-time", "Median latency in each second", MEDIAN.label, |second| {
             (second.count > 0).then(|| millis(second.median))
         }),
-    ]
+    ];
+    figures.extend(stalls(keys, cells, &enumerated(&faults)));
+    figures
+}
+
+/// The longest stall of each region, which is over all transaction types.
+fn stalls<'a>(keys: &[String], cells: &[&'a Cell<'a>], faults: &str) -> Option<Figure> {
+    let longest = |cell: &Cell<'_>| {
+        let all = cell.details.iter().flat_map(|it| &it.downtime);
+        let own = all.filter(|it| Some(it.region) == cell.scope.region);
+        let seconds: Vec<_> = own.map(|it| it.longest_stall.as_secs_f64()).collect();
+        Some(Point {
+            y: mean(&seconds)?,
+            y_error: ci95(&seconds).unwrap_or(0.0),
+            ..Point::default()
+        })
+    };
+    cells.iter().find_map(|cell| longest(cell))?;
+    let facets = Facets::new(keys, cells, None, Detail::RegionOnly);
+    let grid = bars::plain(&facets, "longest time without a success (s)", longest);
+    Some(bars::figure("stalls", &format!("Stalls with {faults}"), vec![grid], facets.notes))
 }
 
 fn described(fault: &Fault) -> String {

@@ -3,7 +3,7 @@
 use plotters::style::RGBColor;
 
 use super::scale::Scale;
-use crate::experiments::Protocol;
+use crate::experiments::Preset;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Marker {
@@ -14,6 +14,7 @@ pub(super) enum Marker {
     Diamond,
     Ring,
     Wedge,
+    Plus,
 }
 
 /// Series differ in marker and dashes too, so that they can be told apart without colour.
@@ -30,23 +31,28 @@ const fn style(colour: RGBColor, marker: Marker, dashes: Option<(u32, u32)>) -> 
     Style { colour, marker: Some(marker), dashes, width: 2 }
 }
 
-/// For series that are not protocols. None has a protocol's colour.
-pub(super) const OTHER_STYLES: [Style; 6] = [
+/// For series that are not protocols.
+pub(super) const OTHER_STYLES: [Style; 7] = [
     style(RGBColor(34, 34, 34), Marker::Disc, None),
     style(RGBColor(170, 68, 153), Marker::Square, Some((7, 5))),
     style(RGBColor(153, 153, 51), Marker::Triangle, None),
-    style(RGBColor(136, 34, 85), Marker::Diamond, Some((3, 4))),
+    style(RGBColor(68, 170, 153), Marker::Diamond, Some((3, 4))),
     style(RGBColor(140, 140, 140), Marker::Ring, None),
     style(RGBColor(102, 85, 204), Marker::Wedge, Some((11, 4))),
+    style(RGBColor(17, 119, 51), Marker::Plus, Some((5, 3))),
 ];
 
 impl Style {
     /// The colours are from Okabe and Ito's palette for colour-blind readers.
-    pub fn of(protocol: Protocol) -> Self {
+    pub fn of(protocol: Preset) -> Self {
         match protocol {
-            Protocol::CommitWait => style(RGBColor(0, 114, 178), Marker::Disc, None),
-            Protocol::TwoPhase => style(RGBColor(230, 140, 0), Marker::Square, Some((7, 6))),
-            Protocol::Calvin => style(RGBColor(0, 158, 115), Marker::Triangle, Some((13, 5))),
+            Preset::CommitWait => style(RGBColor(0, 114, 178), Marker::Disc, None),
+            Preset::TwoPhase => style(RGBColor(230, 140, 0), Marker::Square, Some((7, 6))),
+            Preset::Calvin => style(RGBColor(0, 158, 115), Marker::Triangle, Some((13, 5))),
+            Preset::Optimistic => style(RGBColor(204, 121, 167), Marker::Diamond, Some((3, 8))),
+            Preset::ParallelCommit => style(RGBColor(86, 180, 233), Marker::Ring, Some((17, 7))),
+            Preset::Hlc => style(RGBColor(213, 94, 0), Marker::Wedge, Some((9, 9))),
+            Preset::Oracle => style(RGBColor(0, 0, 0), Marker::Plus, Some((2, 5))),
         }
     }
 
@@ -93,6 +99,18 @@ pub(super) struct Panel {
     pub rule: Option<(f64, String)>,
     /// Shaded ranges of x.
     pub bands: Vec<(f64, f64)>,
+}
+
+/// The markers of this many series are visible in one place.
+pub(super) const MAX_OVERLAID: usize = 3;
+
+impl Panel {
+    /// Whether markers that coincide must be drawn side by side.
+    pub fn is_crowded(&self) -> bool {
+        let mut markers: Vec<_> = self.series.iter().filter_map(|it| it.style.marker).collect();
+        markers.dedup();
+        markers.len() > MAX_OVERLAID
+    }
 }
 
 /// The colour of [`Panel::bands`].
@@ -150,6 +168,9 @@ impl Figure {
         let has_errors = all().any(|point| point.x_error > 0.0 || point.y_error > 0.0);
         if all().any(|point| point.is_saturated) {
             self.legend.push((Symbol::Saturated, "below the offered rate".to_owned()));
+        }
+        if self.grids.iter().flat_map(|grid| &grid.panels).any(Panel::is_crowded) {
+            self.notes.push("Markers that coincide are drawn side by side.".to_owned());
         }
         if has_errors {
             self.notes

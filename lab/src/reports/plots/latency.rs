@@ -2,9 +2,10 @@
 
 use plotters::style::RGBColor;
 
+use super::bars;
 use super::facets::{Facets, MAX_PANELS, key_label};
-use super::figure::{Bar, Figure, Grid, Point, Series, Symbol, extent};
-use super::scale::{Scale, bounds};
+use super::figure::{Figure, Grid, Point, Series, Symbol, extent};
+use super::scale::Scale;
 use super::sweep::{Axis, LOG_RATIO};
 use crate::benchmarks::Latencies;
 use crate::reports::summary::Cell;
@@ -33,7 +34,7 @@ pub(super) fn selection<'a>(
     axis: Option<&Axis>,
 ) -> Facets<'a> {
     let all = Facets::regional(keys, cells, None);
-    let Some(axis) = axis.filter(|axis| axis.key != "protocol") else { return all };
+    let Some(axis) = axis.filter(|axis| !axis.chooses_protocol()) else { return all };
     if all.wanted <= 6 {
         return all;
     }
@@ -115,9 +116,9 @@ fn breakdown(cell: &Cell<'_>) -> Option<Vec<f64>> {
 /// `None` if the server reported on no commit.
 pub(super) fn phases(facets: &Facets<'_>) -> Option<Figure> {
     let names = || PHASES.iter().map(|(name, _, colour)| (*name, *colour)).chain([REMAINDER]);
-    let (mut means, mut used, mut notes) = (Vec::new(), Vec::new(), facets.notes.clone());
-    let panels = facets.panels(|panel, at, cells| {
-        let Some(mut parts) = breakdown(cells[0]) else { return };
+    let (mut used, mut notes) = (Vec::new(), facets.notes.clone());
+    let grid = bars::stacked(facets, "mean latency (ms)", |cell| {
+        let mut parts = breakdown(cell)?;
         let (mean, excess) = (parts.iter().sum::<f64>(), -parts[PHASES.len()]);
         if excess > 0.0 {
             parts.iter_mut().for_each(|part| *part = part.max(0.0) * mean / (mean + excess));
@@ -128,25 +129,12 @@ pub(super) fn phases(facets: &Facets<'_>) -> Option<Figure> {
                     .to_owned(),
             );
         }
-        means.push(mean);
         used.extend((0..parts.len()).filter(|phase| parts[*phase] > 0.0));
-        let parts = names().map(|(_, colour)| colour).zip(parts).collect();
-        panel.bars.push(Bar { y: float(at), parts });
+        Some(names().map(|(_, colour)| colour).zip(parts).collect())
     });
     if used.iter().all(|phase| *phase == PHASES.len()) {
         return None;
     }
-    let labels: Vec<String> = facets.series.iter().map(|(_, label)| label.clone()).collect();
-    // Each bar is followed by its total.
-    let room = 1.0 + 0.05 * float(facets.columns);
-    let grid = Grid {
-        heading: String::new(),
-        x: Scale::linear("mean latency (ms)", &[bounds(&means).1 * room]),
-        y: Scale::named("", &labels).reversed(),
-        columns: facets.columns,
-        height: 26 * i32::try_from(labels.len()).ok()? + 6,
-        panels,
-    };
     let legend = names().enumerate().filter(|(phase, _)| used.contains(phase));
     Some(Figure {
         name: "phases".to_owned(),

@@ -2,10 +2,11 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `text`, `scale`, `figure`, `draw` | figures as small multiples, and how they are drawn |
+//! | `text`, `scale`, `figure`, `bars`, `draw` | figures as small multiples, and how they are drawn |
 //! | `facets` | which results share a panel or a series |
 //! | `sweep`, `epsilon`, `latency`, `faults`, `conflicts` | the kinds of plots |
 
+mod bars;
 mod conflicts;
 mod draw;
 mod epsilon;
@@ -23,7 +24,7 @@ pub(super) use epsilon::findings;
 
 use self::epsilon::Comparison;
 use self::figure::Figure;
-use self::sweep::{Axis, MEDIAN, REVERSED, TAIL, THROUGHPUT};
+use self::sweep::{Axis, BYTES, MEDIAN, REVERSED, TAIL, THROUGHPUT};
 use super::summary::{Cell, cells_with_details, keys};
 use super::{distinct, is_pairs};
 use crate::experiments::outcome::{Results, RunDetails};
@@ -132,6 +133,9 @@ fn of_sweep<'a>(keys: &[String], cells: &[&'a Cell<'a>]) -> Vec<Figure> {
             [MEDIAN, TAIL, THROUGHPUT].map(|measure| sweep::along(keys, &cells, axis, measure)),
         );
         figures.extend(conflicts::retries(keys, &cells, axis));
+        if cells.iter().any(|cell| cell.number(BYTES.column) > Some(0.0)) {
+            figures.push(sweep::along(keys, &cells, axis, BYTES));
+        }
     }
     if cells.iter().any(|cell| cell.number(MEDIAN.column).is_some()) {
         let selection = latency::selection(keys, &cells, axis.as_ref());
@@ -148,7 +152,7 @@ mod tests {
     use super::figure::{Style, points};
     use super::*;
     use crate::benchmarks::Done;
-    use crate::experiments::{Protocol, Settings};
+    use crate::experiments::{Preset, Settings};
     use crate::reports::fixtures::{done, results};
 
     fn two_types_in_three_regions(_: &Settings) -> Vec<Done> {
@@ -214,7 +218,7 @@ mod tests {
                     .filter(|style| style.marker.is_some());
                 assert_eq!(
                     styles.collect::<Vec<_>>(),
-                    [Protocol::TwoPhase, Protocol::Calvin].map(Style::of)
+                    [Preset::TwoPhase, Preset::Calvin].map(Style::of)
                 );
             }
         }

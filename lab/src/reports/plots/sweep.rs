@@ -2,9 +2,11 @@
 
 use plotters::style::RGBColor;
 
+use super::bars;
 use super::facets::{Detail, Facets, key_label, number};
 use super::figure::{Figure, Grid, Point, Series, Style, Symbol, extent};
 use super::scale::Scale;
+use crate::experiments::{PRESET_KEYS, Preset};
 use crate::reports::interval::{ci95, mean};
 use crate::reports::summary::Cell;
 use crate::reports::{distinct, float, protocol_label};
@@ -36,11 +38,17 @@ pub(super) const THROUGHPUT: Measure = Measure {
     title: "Throughput",
     label: "transactions per second",
 };
+pub(super) const BYTES: Measure = Measure {
+    column: "cross_region_bytes",
+    file: "cross-region-bytes",
+    title: "Traffic between regions",
+    label: "bytes per transaction",
+};
 pub(super) const REVERSED: Measure = Measure {
     column: "reversed",
     file: "pairs-in-the-wrong-order",
     title: "Pairs in the wrong order",
-    label: "pairs reversed",
+    label: "share reversed",
 };
 
 /// Values that span this ratio get a logarithmic axis.
@@ -78,10 +86,14 @@ impl Axis {
                 axis.is_numeric,
                 !splits_panels,
                 !is("topology"),
-                !is("protocol"),
+                !axis.chooses_protocol(),
                 axis.values.len(),
             )
         })
+    }
+
+    pub fn chooses_protocol(&self) -> bool {
+        PRESET_KEYS.contains(&self.key.as_str())
     }
 
     pub fn position(&self, cell: &Cell<'_>) -> f64 {
@@ -93,7 +105,10 @@ impl Axis {
     pub fn scale(&self, cells: &[&Cell<'_>], may_be_log: bool) -> Scale {
         let key = key_label(&self.key);
         if self.key == "protocol" {
-            let labels = cells.iter().map(|cell| protocol_label(cell.protocol()).to_owned());
+            let labels = self
+                .values
+                .iter()
+                .filter_map(|it| Some(protocol_label(Preset::named(it)?).to_owned()));
             return Scale::named("", &distinct(labels));
         }
         if !self.is_numeric {
@@ -139,18 +154,47 @@ fn point(cell: &Cell<'_>, column: &str) -> Option<Point> {
     })
 }
 
-/// A measure against the swept key. The median comes with its lower bound, where that is known.
+/// A measure against the swept key.
 pub(super) fn along<'a>(
     keys: &[String],
     cells: &[&'a Cell<'a>],
     axis: &Axis,
     measure: Measure,
 ) -> Figure {
+    let has_bars = bars::suit(cells, axis);
+    let at = (!has_bars).then_some(axis.at);
     let facets = match measure.column {
-        "per_second" => Facets::new(keys, cells, Some(axis.at), Detail::Transaction),
-        "reversed" => Facets::new(keys, cells, Some(axis.at), Detail::Configuration),
-        _ => Facets::regional(keys, cells, Some(axis.at)),
+        "per_second" => Facets::new(keys, cells, at, Detail::Transaction),
+        "reversed" | "cross_region_bytes" => Facets::new(keys, cells, at, Detail::Configuration),
+        _ => Facets::regional(keys, cells, at),
     };
+    let (grid, legend) = if has_bars {
+        (bars::plain(&facets, measure.label, |cell| point(cell, measure.column)), Vec::new())
+    } else {
+        lines(&facets, cells, axis, measure)
+    };
+    let is_closed_loop = cells.iter().any(|cell| cell.runs[0].settings.workload.rate.is_none());
+    let caution = (is_closed_loop && measure.column == THROUGHPUT.column).then(|| {
+        "Clients wait for each answer, so throughput follows from their number and the latency. \
+         It is not the cluster's capacity."
+            .to_owned()
+    });
+    Figure {
+        name: measure.file.to_owned(),
+        title: format!("{} by {}", measure.title, key_label(&axis.key)),
+        legend,
+        grids: vec![grid],
+        notes: caution.into_iter().chain(facets.notes).collect(),
+    }
+}
+
+/// A line for each series, and the legend. The median comes with its lower bound, where that is known.
+fn lines<'a>(
+    facets: &Facets<'a>,
+    cells: &[&'a Cell<'a>],
+    axis: &Axis,
+    measure: Measure,
+) -> (Grid, Vec<(Symbol, String)>) {
     let mut has_bounds = false;
     let panels = facets.panels(|panel, at, cells| {
         let style = facets.series[at].0;
@@ -167,7 +211,7 @@ pub(super) fn along<'a>(
         }
         // Categories have no order: their points are not joined, and stand side by side.
         let offset = float(at) - float(facets.series.len() - 1) / 2.0;
-        let offset = if axis.key == "protocol" { 0.0 } else { 0.14 * offset };
+        let offset = if axis.chooses_protocol() { 0.0 } else { 0.14 * offset };
         points.iter_mut().chain(&mut bounds).for_each(|point| point.x += offset);
         panel.series.extend(
             bounds.iter().map(|Point { x, y, .. }| bound(vec![(x - 0.2, *y), (x + 0.2, *y)])),
@@ -196,26 +240,7 @@ pub(super) fn along<'a>(
     } else {
         facets.columns.min(2)
     };
-    let is_closed_loop = cells.iter().any(|cell| cell.runs[0].settings.workload.rate.is_none());
-    let caution = (is_closed_loop && measure.column == THROUGHPUT.column).then(|| {
-        "Clients wait for each answer, so throughput follows from their number and the latency. \
-         It is not the cluster's capacity."
-            .to_owned()
-    });
-    Figure {
-        name: measure.file.to_owned(),
-        title: format!("{} by {}", measure.title, key_label(&axis.key)),
-        legend,
-        grids: vec![Grid {
-            heading: String::new(),
-            x,
-            y,
-            columns,
-            height: facets.height(),
-            panels,
-        }],
-        notes: caution.into_iter().chain(facets.notes).collect(),
-    }
+    (Grid { heading: String::new(), x, y, columns, height: facets.height(), panels }, legend)
 }
 
 /// Latency against the throughput that the cluster achieved, with a point for each offered rate.

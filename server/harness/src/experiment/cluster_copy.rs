@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use meridian_lab::experiments::{Protocol, Settings, Span};
+use meridian_lab::experiments::{Preset, Settings, Span};
 use meridian_lab::reports::Timeline;
 use meridian_replication::net::{LinkSettings, Topology, TopologyError};
 use meridian_server_node::cluster::{Cluster, ClusterOptions, DEFAULT_VOTERS};
 use meridian_storage::NodeId;
 use meridian_truetime::{ClockSettings, CostModel, World};
-use meridian_txn::{CommitProtocol, PlacementChange, failpoints};
+use meridian_txn::{CommitProtocol, ConcurrencyOptions, PlacementChange, Protocol, failpoints};
 use serde::{Deserialize, Serialize};
 
 use super::testbed::{Testbed, TestbedError};
@@ -27,7 +27,7 @@ pub struct ClusterCopy {
     clocks: Vec<(Duration, i64)>,
     /// The latency from one node to another.
     links: Vec<(NodeId, NodeId, Duration)>,
-    protocol: CommitProtocol,
+    protocol: Protocol,
     epoch: Duration,
     partitions: usize,
     voters: Option<u8>,
@@ -39,7 +39,7 @@ pub struct ClusterCopy {
 #[derive(Debug, Serialize)]
 pub struct Traced {
     timeline: Timeline,
-    /// The lane of the leader that chose the commit timestamp; none under Calvin.
+    /// The lane of the node that chose the commit timestamp; none under Calvin.
     coordinator: Option<usize>,
 }
 
@@ -50,6 +50,17 @@ impl ClusterCopy {
     pub fn of(
         cluster: &Cluster,
         protocol: CommitProtocol,
+        participants: u64,
+        client_region: usize,
+    ) -> Self {
+        Self::with_preset(cluster, protocol.into(), participants, client_region)
+    }
+
+    /// Like [`Self::of`], with any protocol.
+    #[must_use]
+    pub fn with_preset(
+        cluster: &Cluster,
+        protocol: Protocol,
         participants: u64,
         client_region: usize,
     ) -> Self {
@@ -79,11 +90,11 @@ impl ClusterCopy {
         for (node, region) in (1..timeline.lanes.len()).zip(self.regions.iter().cycle()) {
             timeline.lanes[node].name = format!("n{node} ({region})");
         }
-        if !self.protocol.has_leaders() {
+        if self.protocol.mechanisms().is_none() {
             // Every epoch has a batch to apply, whether or not it has the transaction.
             timeline.steps.retain(|step| step.what != meridian_replication::failpoints::APPLIES);
         }
-        let commits = [failpoints::WRITTEN, failpoints::DECIDED];
+        let commits = [failpoints::WRITTEN, failpoints::VOTES_LOGGED, failpoints::DECIDED];
         let decision = timeline.steps.iter().find(|step| commits.contains(&step.what.as_str()));
         Ok(Traced { coordinator: decision.map(|step| step.lane), timeline })
     }
@@ -92,13 +103,15 @@ impl ClusterCopy {
         let nodes = self.clocks.len();
         let epsilon = self.clocks.iter().map(|(epsilon, _)| *epsilon).max().unwrap_or_default();
         let options = ClusterOptions {
-            protocol: self.protocol,
+            protocol: self.protocol.into(),
             epoch: self.epoch,
             partitions: self.partitions,
             placement: PlacementChange { voters: self.voters, ..PlacementChange::default() },
             ..ClusterOptions::in_memory(self.topology()?, nodes, epsilon)
         };
-        let cluster = Cluster::start(world, options).await?;
+        let mut concurrency = ConcurrencyOptions::default();
+        concurrency.protocol = Some(self.protocol);
+        let cluster = Cluster::start_with(world, options, concurrency.into()).await?;
         for &(from, to, latency) in &self.links {
             cluster.network().set_link(from, to, LinkSettings { latency, ..Default::default() });
         }
@@ -107,15 +120,13 @@ impl ClusterCopy {
                 ClockSettings { offset_nanos, faulty: true, ..ClockSettings::constant(epsilon) };
             cluster.clock(node).map_or(Ok(()), |clock| clock.set(settings))?;
         }
-        let protocol = Protocol::ALL.into_iter().find(|it| it.name() == self.protocol.name());
         let default_voters = u8::try_from(DEFAULT_VOTERS.min(nodes)).unwrap_or(1);
-        let defaults = Settings::default();
         let settings = Settings {
             epsilon: Span(epsilon),
-            protocol: protocol.unwrap_or(defaults.protocol),
+            protocol: Preset::named(self.protocol.name()).unwrap_or_default().into(),
             replicas: self.voters.unwrap_or(default_voters),
             workload: trace::workload(self.participants),
-            ..defaults
+            ..Settings::default()
         };
         let testbed = Testbed::on_cluster(cluster, &settings)?;
         trace::record(&testbed, self.client_region, None, None).await

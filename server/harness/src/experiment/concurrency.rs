@@ -1,15 +1,20 @@
-//! Applies an experiment's isolation level and lock policy to a simulated cluster and its sessions.
+//! Applies an experiment's protocol, isolation level and lock policy to a simulated cluster and its sessions.
 
 use meridian_lab::benchmarks::{Terminal, Terminals};
-use meridian_lab::experiments::{self, ClientSettings, IsolationLevel, IsolationMode};
+use meridian_lab::experiments::{self, ClientSettings, IsolationLevel, IsolationMode, Preset};
 use meridian_lab::{Client, ClientError, Database};
 use meridian_truetime_macros::async_impl;
-use meridian_txn::{ConcurrencyOptions, Isolation, LockPolicy};
+use meridian_txn::{ConcurrencyOptions, Isolation, LockPolicy, Protocol};
 
 use crate::clients::in_process::RegionalTerminals;
 
+fn protocol(preset: Preset) -> Protocol {
+    Protocol::named(preset.name()).expect("the engine has every preset of the lab")
+}
+
 pub(super) fn options(clients: &ClientSettings) -> ConcurrencyOptions {
     let mut options = ConcurrencyOptions::default();
+    options.protocol = clients.protocol.map(protocol);
     if clients.isolation == IsolationMode::Postgres {
         options.isolation = Isolation::Postgres;
     }
@@ -45,5 +50,25 @@ impl Database for AtLevel {
 impl Terminals for AtLevel {
     async fn open(&self, region: usize) -> Result<Box<dyn Terminal>, ClientError> {
         self.set(self.terminals.open(region).await?).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lab_and_the_engine_have_the_same_presets() {
+        assert_eq!(Preset::ALL.len(), Protocol::ALL.len());
+        for &preset in Preset::ALL {
+            let engine = protocol(preset);
+            let names = engine
+                .mechanisms()
+                .map(|it| [it.timestamps.name(), it.concurrency.name(), it.commit.name()]);
+            assert_eq!(preset.mechanisms(), names);
+            let mut clients = ClientSettings::default();
+            clients.protocol = Some(preset);
+            assert_eq!(clients.data().protocol.is_some(), engine.fixed_timestamps().is_some());
+        }
     }
 }

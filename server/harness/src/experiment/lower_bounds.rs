@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use meridian_lab::experiments::{Operation, Protocol, Settings};
+use meridian_lab::experiments::{Operation, Settings};
 use meridian_replication::net::Topology;
+use meridian_txn::{CommitMethod, Protocol, TimestampSource};
 
 /// Where a tablet's replicas are: nodes by their places, from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +16,9 @@ pub(super) struct Replicas {
 /// Nodes are spread over the regions in turn.
 pub(super) struct Map<'a> {
     pub topology: &'a Topology,
+    pub protocol: Protocol,
+    /// The leader of the system tablet, which is the timestamp oracle.
+    pub system_leader: usize,
 }
 
 impl Map<'_> {
@@ -47,7 +51,7 @@ impl Map<'_> {
         settings: &Settings,
     ) -> Duration {
         let trip = |tablet: &Replicas| self.there_and_back(gateway, tablet.leader);
-        if settings.protocol == Protocol::Calvin {
+        if self.protocol.mechanisms().is_none() {
             return self.sequenced(gateway, tablets, settings);
         }
         let farthest = tablets.iter().map(trip).max().unwrap_or_default();
@@ -55,7 +59,7 @@ impl Map<'_> {
             tablet.all.iter().map(|node| self.there_and_back(gateway, *node)).min()
         };
         match settings.workload.operation.unwrap_or_default() {
-            Operation::Read => farthest,
+            Operation::Read => self.fetch(gateway) + farthest,
             Operation::StaleRead => tablets.iter().filter_map(nearest).max().unwrap_or_default(),
             Operation::Insert => self.commit(gateway, tablets, settings),
             // The leader of all that it concerns runs the statement; else the gateway reads first.
@@ -90,7 +94,31 @@ impl Map<'_> {
         }
     }
 
+    /// The time that a gateway needs to get a timestamp.
+    fn fetch(&self, gateway: usize) -> Duration {
+        match self.protocol.fixed_timestamps() {
+            Some(TimestampSource::Oracle) => self.there_and_back(gateway, self.system_leader),
+            _ => Duration::ZERO,
+        }
+    }
+
     fn commit(&self, gateway: usize, tablets: &[Replicas], settings: &Settings) -> Duration {
+        let mechanisms = self.protocol.mechanisms().unwrap_or_default();
+        let wait = match mechanisms.timestamps {
+            TimestampSource::TrueTime => 2 * settings.epsilon.0,
+            _ => Duration::ZERO,
+        };
+        let committed = if mechanisms.commit == CommitMethod::Parallel && tablets.len() > 1 {
+            let vote = |it: &Replicas| self.there_and_back(gateway, it.leader) + self.quorum(it);
+            tablets.iter().map(vote).fold(wait, Duration::max)
+        } else {
+            self.coordinated(gateway, tablets, wait)
+        };
+        self.fetch(gateway) + committed
+    }
+
+    /// A commit that the nearest leader decides, no sooner than `wait` after it is asked.
+    fn coordinated(&self, gateway: usize, tablets: &[Replicas], wait: Duration) -> Duration {
         let nearest =
             tablets.iter().min_by_key(|tablet| self.there_and_back(gateway, tablet.leader));
         let Some(coordinator) = nearest else { return Duration::ZERO };
@@ -101,11 +129,7 @@ impl Map<'_> {
         });
         let asked = self.way(gateway, c);
         let logged = votes.max().unwrap_or_default().max(asked) + self.quorum(coordinator);
-        let done = match settings.protocol {
-            Protocol::TwoPhase | Protocol::Calvin => logged,
-            Protocol::CommitWait => logged.max(asked + 2 * settings.epsilon.0),
-        };
-        done + self.way(c, gateway)
+        logged.max(asked + wait) + self.way(c, gateway)
     }
 }
 
@@ -118,12 +142,11 @@ mod tests {
     #[test]
     fn they_are_those_of_the_page_about_latency() {
         let topology = Topology::load("us-eu-3").expect("shipped");
-        let map = Map { topology: &topology };
         let tablets = [0, 1, 2].map(|leader| Replicas { leader, all: vec![0, 1, 2] });
         let mut settings = Settings::default();
         let mut floor = |gateway, tablets: &[Replicas], protocol, epsilon| {
-            (settings.protocol, settings.epsilon) =
-                (protocol, Span(Duration::from_millis(epsilon)));
+            settings.epsilon = Span(Duration::from_millis(epsilon));
+            let map = Map { topology: &topology, protocol, system_leader: 0 };
             map.lower_bound(gateway, tablets, &settings).as_millis()
         };
         assert_eq!(floor(0, &tablets[..1], Protocol::TwoPhase, 40), 64);
@@ -131,6 +154,11 @@ mod tests {
         assert_eq!(floor(1, &tablets[..1], Protocol::CommitWait, 4), 130);
         assert_eq!(floor(1, &tablets, Protocol::TwoPhase, 4), 276);
         assert_eq!(floor(0, &tablets, Protocol::CommitWait, 16), 196);
+        assert_eq!(floor(0, &tablets, Protocol::Optimistic, 16), 196);
+        assert_eq!(floor(0, &tablets, Protocol::ParallelCommit, 100), 200);
+        assert_eq!(floor(1, &tablets[..1], Protocol::ParallelCommit, 100), 266);
+        assert_eq!(floor(0, &tablets, Protocol::Hlc, 100), 132);
+        assert_eq!(floor(1, &tablets, Protocol::Oracle, 100), 66 + 210);
         // What us-west has logged with us-east, in the epoch of 10 ms before.
         assert_eq!(floor(0, &tablets, Protocol::Calvin, 16), 66 + 33 - 10);
         assert_eq!(floor(2, &tablets, Protocol::Calvin, 16), 66 + 73);

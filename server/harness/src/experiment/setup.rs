@@ -175,7 +175,7 @@ pub(super) fn options(
 }
 
 /// The engine's name for an experiment's protocol.
-pub(super) fn commit_protocol(protocol: Protocol) -> CommitProtocol {
+fn commit_protocol(protocol: Protocol) -> CommitProtocol {
     match protocol {
         Protocol::CommitWait => CommitProtocol::CommitWait,
         Protocol::TwoPhase => CommitProtocol::TwoPhase,

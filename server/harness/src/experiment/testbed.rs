@@ -26,7 +26,9 @@ use meridian_server_node::cluster::{Cluster, ClusterError, NodeSettings};
 use meridian_server_node::options::DataPlace;
 use meridian_storage::{FolderDisk, NodeId, Storage};
 use meridian_truetime::{ClockError, CostModel, Env, EnvironmentExt, Moment, Timestamp, World};
-use meridian_txn::{PlacementChange, TabletDescriptor, TabletStatus, convergence};
+use meridian_txn::{
+    ConcurrencyOptions, PlacementChange, TabletDescriptor, TabletStatus, convergence,
+};
 
 use super::concurrency::{self, AtLevel};
 use super::load::Load;
@@ -34,11 +36,11 @@ use super::lower_bounds::{Map, Replicas};
 use super::pairs;
 use super::scripts::scripts;
 use super::service_times::{ServiceError, ServiceTimes};
-use super::setup::{built_in, clients_at, commit_protocol, crowd, leader, options, topology};
+use super::setup::{built_in, clients_at, crowd, leader, options, topology};
 use super::traffic::{IDLE, Traffic, costs};
 use crate::clients::NodeTime;
 use crate::clients::in_process::RegionalTerminals;
-use crate::common::{self, client_env, promised_level, running_nodes, user_tablets};
+use crate::common::{self, client_env, promised_order, running_nodes, user_tablets};
 
 /// How long the replicas may take to converge after the tables are loaded.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(10);
@@ -106,9 +108,26 @@ pub fn failed(what: &str) -> impl Fn(ClientError) -> TestbedError {
 /// # Errors
 /// When the cluster cannot start, load the tables or save them.
 pub fn load(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
+    load_for(settings, &ClientSettings::default(), folder)
+}
+
+/// Like [`load`], with all settings.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_for(
+    settings: &Settings,
+    clients: &ClientSettings,
+    folder: &Path,
+) -> Result<(), TestbedError> {
     let (until, nodes) = World::run_virtual(LOADING, CostModel::default(), |world| async move {
-        let testbed =
-            Testbed::build(world.clone(), settings, DataPlace::Folder(folder.to_owned())).await?;
+        let testbed = Testbed::build_for(
+            world.clone(),
+            settings,
+            concurrency::options(clients),
+            DataPlace::Folder(folder.to_owned()),
+        )
+        .await?;
         let before = testbed.unsaved();
         testbed.load().await?;
         let warning = before.changed_by(&testbed.unsaved()).map(|(change, keys)| format!(
@@ -170,13 +189,21 @@ pub fn measure(
 /// # Errors
 /// The first mistake, with its file and line.
 pub fn try_scripts(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
-    on_loaded_tables(
-        settings,
-        &ClientSettings::default(),
-        folder,
-        CostModel::default(),
-        async |testbed| testbed.try_scripts().await,
-    )
+    try_scripts_for(settings, &ClientSettings::default(), folder)
+}
+
+/// Like [`try_scripts`], with all settings.
+///
+/// # Errors
+/// As [`try_scripts`].
+pub fn try_scripts_for(
+    settings: &Settings,
+    clients: &ClientSettings,
+    folder: &Path,
+) -> Result<(), TestbedError> {
+    on_loaded_tables(settings, clients, folder, CostModel::default(), async |testbed| {
+        testbed.try_scripts().await
+    })
 }
 
 fn on_loaded_tables<T>(
@@ -190,7 +217,8 @@ fn on_loaded_tables<T>(
     let loaded = Timestamp::from_nanos(loaded.trim().parse().map_err(io::Error::other)?);
     let place = DataPlace::Over(folder.to_owned());
     World::run_virtual_from(loaded.plus(LATER), settings.seed, costs, |world| async move {
-        let testbed = Testbed::build_for(world, settings, clients, place).await?;
+        let testbed =
+            Testbed::build_for(world, settings, concurrency::options(clients), place).await?;
         testbed.converge().await?;
         let outcome = work(&testbed).await;
         testbed.cluster.shutdown().await;
@@ -216,8 +244,13 @@ pub async fn measure_real(
     folder: &Path,
 ) -> Result<(Outcome, RunDetails), TestbedError> {
     let world = World::real(settings.seed);
-    let testbed =
-        Testbed::build_for(world, settings, clients, DataPlace::Folder(folder.to_owned())).await?;
+    let testbed = Testbed::build_for(
+        world,
+        settings,
+        concurrency::options(clients),
+        DataPlace::Folder(folder.to_owned()),
+    )
+    .await?;
     testbed.load().await?;
     testbed.converge().await?;
     let outcome = testbed.perform(clients).await;
@@ -249,13 +282,17 @@ impl<'a> Testbed<'a> {
         settings: &'a Settings,
         data: DataPlace,
     ) -> Result<Self, TestbedError> {
-        Self::build_for(world, settings, &ClientSettings::default(), data).await
+        Self::build_for(world, settings, ConcurrencyOptions::default(), data).await
     }
 
-    async fn build_for(
+    /// Like [`Self::build`], with any protocol, isolation and lock policy.
+    ///
+    /// # Errors
+    /// As [`Self::build`].
+    pub async fn build_for(
         world: World,
         settings: &'a Settings,
-        clients: &ClientSettings,
+        concurrency: ConcurrencyOptions,
         data: DataPlace,
     ) -> Result<Self, TestbedError> {
         let topology = topology(settings)?;
@@ -265,9 +302,10 @@ impl<'a> Testbed<'a> {
             }
             _ => built_in(settings, &topology)?,
         };
-        let mut nodes = NodeSettings::from(concurrency::options(clients));
+        let mut nodes = NodeSettings::from(concurrency);
         nodes.policy = meridian_txn::Policy { balance: settings.balance, replace_after: None };
-        let options = options(settings, &topology, data)?;
+        let mut options = options(settings, &topology, data)?;
+        options.protocol = concurrency.protocol.map_or(options.protocol, Into::into);
         let cluster = Cluster::start_with(world.clone(), options, nodes).await?;
         let env = client_env(&world, 0);
         Ok(Self { settings, topology, cluster, world, env, benchmark })
@@ -396,8 +434,8 @@ impl<'a> Testbed<'a> {
         let terminals = self.terminals();
         let time = NodeTime(Arc::clone(&self.env));
         trial.finish(&terminals, &time).await.map_err(failed("a last look"))?;
-        let promise = Promise::from(promised_level(commit_protocol(self.settings.protocol)));
-        let (verdict, permitted) = trial.check(promise.at(level));
+        let promise = Promise::new(level, promised_order(self.cluster.preset()));
+        let (verdict, permitted) = trial.check(promise);
         let mut last = terminals.open(0).await.map_err(failed("no session"))?;
         let found = self.benchmark.violations(&mut *last).await.map_err(failed("a last look"))?;
         Ok(if level < self.benchmark.needs() {
@@ -462,6 +500,7 @@ impl<'a> Testbed<'a> {
             "pairs" => (pairs::perform(self).await?, RunDetails::default()),
             _ => self.run_benchmark(clients).await?,
         };
+        details.preset = Some(clients.preset(self.settings));
         details.cluster = state;
         details.concurrency.level = Some(clients.level_in_force(self.settings));
         details.concurrency.policy = clients.policy_in_force(self.settings);
@@ -474,9 +513,9 @@ impl<'a> Testbed<'a> {
     ) -> Result<(Outcome, RunDetails), TestbedError> {
         let floors = self.lower_bounds()?;
         let trial = self.checkers().await?;
-        let before = Traffic::of(&self.cluster);
+        let before = Traffic::of(self);
         self.env.sleep(IDLE).await;
-        let idle = (before, Traffic::of(&self.cluster));
+        let idle = (before, Traffic::of(self));
         let load = Load::new(self.settings, &*self.benchmark, &self.world);
         let (regions, window) = (self.topology.regions(), load.window);
         let terminals = AtLevel { terminals: self.terminals(), level: clients.isolation_level };
@@ -494,9 +533,9 @@ impl<'a> Testbed<'a> {
         let all: Vec<BoxFuture<'_, ()>> = faults.chain(checkers).collect();
         let counted = async {
             self.env.sleep_until(Moment::START.plus(window.from)).await;
-            let before = Traffic::of(&self.cluster);
+            let before = Traffic::of(self);
             self.env.sleep_until(Moment::START.plus(window.until)).await;
-            (before, Traffic::of(&self.cluster))
+            (before, Traffic::of(self))
         };
         let ((), _, busy) = futures::future::join3(clients, join_all(all), counted).await;
         let (mut outcome, mut details) = load.results(regions, Some(level));
@@ -535,7 +574,9 @@ impl<'a> Testbed<'a> {
             }
             _ => user_tablets(&self.cluster).into_values().filter_map(replicas).collect(),
         };
-        let map = Map { topology: &self.topology };
+        let all = convergence::replicas(&running_nodes(&self.cluster)).unwrap_or_default();
+        let system_leader = all.into_values().next().and_then(replicas).map_or(0, |it| it.leader);
+        let map = Map { topology: &self.topology, protocol: self.cluster.preset(), system_leader };
         let floor = |region| (region, map.lower_bound(region, &tablets, self.settings));
         Ok(clients_at(self.settings, &self.topology)?.into_iter().map(floor).collect())
     }

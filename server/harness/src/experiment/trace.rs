@@ -12,6 +12,7 @@ use meridian_lab::experiments::{Load, Protocol};
 use meridian_lab::reports::{Arrow, Lane, Step, Timeline};
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp, TrueTime};
+use meridian_txn::{CommitMethod, failpoints};
 
 use super::testbed::{Testbed, TestbedError, failed};
 
@@ -61,10 +62,17 @@ pub async fn record(
     testbed.cluster.network().listen();
     client.execute(&sql).await.map_err(failed(&sql))?;
     let took = testbed.env.moment().since(start);
-    // The participants learn the outcome after the client.
-    testbed.env.sleep(took / 2).await;
-    let (lanes, arrows) = (lanes(testbed), arrows(testbed, start));
-    let steps = steps(testbed, start, lanes.len());
+    // The participants learn the outcome after the client. A parallel commit must first log it.
+    let method = testbed.cluster.preset().mechanisms().map(|it| it.commit);
+    let deciding = if method == Some(CommitMethod::Parallel) { took } else { Duration::ZERO };
+    testbed.env.sleep(deciding + took / 2).await;
+    let (lanes, mut arrows) = (lanes(testbed), arrows(testbed, start));
+    let mut steps = steps(testbed, start, lanes.len());
+    let outcomes = steps.iter().filter(|it| it.what == failpoints::OUTCOME_RECEIVED);
+    let end = outcomes.map(|it| it.at).fold(signed(took + took / 2), i64::max);
+    // A read after the answer is a node's own.
+    steps.retain(|it| it.at <= if it.what == failpoints::READS { signed(took) } else { end });
+    arrows.retain(|it| it.sent <= end);
     let report = client.execute(commit::ASK).await.map_err(failed("SHOW"))?;
     let report = report.rows.first().and_then(|row| row.first()?.as_deref()).unwrap_or_default();
     let commit = commit::last_commit(&mut *client).await.map_err(failed("SHOW"))?;
@@ -73,7 +81,7 @@ pub async fn record(
     let commit = commit.and_then(|at| at.parse::<Timestamp>().ok());
     testbed.cluster.shutdown().await;
     Ok(Timeline {
-        title: format!("{sql}, {}, ε = {}", settings.protocol.name(), settings.epsilon),
+        title: format!("{sql}, {}, ε = {}", testbed.cluster.preset().name(), settings.epsilon),
         lanes,
         arrows,
         steps,

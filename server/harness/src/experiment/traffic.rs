@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_server_node::cluster::Cluster;
 use meridian_truetime::world::Done;
+
+use super::testbed::Testbed;
 
 /// How long the cluster is left idle, to measure its background traffic.
 pub(super) const IDLE: Duration = Duration::from_secs(10);
@@ -15,27 +16,33 @@ pub(super) struct Traffic {
     messages: u64,
     round_trips: u64,
     bytes: u64,
+    cross_region_bytes: u64,
     done: Done,
 }
 
 impl Traffic {
-    pub(super) fn of(cluster: &Cluster) -> Self {
+    pub(super) fn of(testbed: &Testbed<'_>) -> Self {
+        let cluster = &testbed.cluster;
         let links = cluster.network().links();
+        let crossing =
+            links.iter().filter(|it| testbed.region_of(it.from) != testbed.region_of(it.to));
         Self {
             messages: links.iter().map(|link| link.messages).sum(),
             round_trips: links.iter().map(|link| link.requests).sum(),
             bytes: links.iter().map(|link| link.bytes).sum(),
+            cross_region_bytes: crossing.map(|link| link.bytes).sum(),
             done: cluster.world().worked(),
         }
     }
 
     /// By their names in results.
-    fn since(self, before: Self) -> [(&'static str, u64); 6] {
+    fn since(self, before: Self) -> [(&'static str, u64); 7] {
         let (done, earlier) = (self.done, before.done);
         [
             ("messages", self.messages - before.messages),
             ("round_trips", self.round_trips - before.round_trips),
             ("bytes", self.bytes - before.bytes),
+            ("cross_region_bytes", self.cross_region_bytes - before.cross_region_bytes),
             ("log_syncs", done.syncs - earlier.syncs),
             ("rows_read", done.rows_read - earlier.rows_read),
             ("rows_written", done.rows_written - earlier.rows_written),

@@ -117,7 +117,7 @@ pub async fn run(args: CalibrateArgs) -> Result<(), CalibrateError> {
         let _ = fs::remove_dir_all(&args.data_dir);
         measured
     };
-    // Commit wait adds a timer to plain two-phase commit, and no work.
+    // The other presets differ from it in timers and in the numbers of requests and log writes.
     let times = measure(Protocol::TwoPhase, [0.0; KINDS]).await?;
     let [statement, row_read] = [times.statement, times.row_read].map(|it| it.0.as_secs_f64());
     let calvin = measure(Protocol::Calvin, [statement, 0.0, row_read, 0.0, 0.0]).await?;

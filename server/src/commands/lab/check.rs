@@ -105,7 +105,7 @@ impl CheckLevels {
             })
         };
         let promise = "What to check: read-committed, snapshot or serializable, with the order none, \
-                       session or real-time. `session` (Meridian with two_phase) and `strict` are \
+                       session, per-key or real-time. `session` (Meridian with two_phase) and `strict` are \
                        short for serializable:session and serializable:real-time";
         let level = "Level that the sessions request: read-committed, repeatable-read or \
                      serializable [default: the server's]";

@@ -1,4 +1,4 @@
-//! The options of `lab compare` that say where clients connect, and how they are isolated.
+//! The options of `lab compare` that extend its released ones: servers, isolation, mechanisms and more.
 
 use clap::Args;
 use meridian_server_harness::clients::conninfo;
@@ -30,12 +30,33 @@ pub struct ClientArgs {
     /// How lock conflicts are resolved: `wait` or `wound_wait` [default: wait]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub lock_policy: Vec<String>,
+    /// Override the protocol's timestamps: `truetime`, `local`, `hlc` or `oracle`
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub timestamps: Vec<String>,
+    /// Override its concurrency control: `locking` or `optimistic`
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub concurrency: Vec<String>,
+    /// Override its atomic commit: `2pc` or `parallel`
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub commit: Vec<String>,
+    /// How far the clocks of the first region are ahead of those of the second
+    #[arg(long, value_name = "DURATION,...", value_delimiter = ',')]
+    pub skew: Vec<String>,
+    /// `rows`: whether the regions lead the tablets of `--participants` in turn
+    #[arg(long, value_name = "BOOL,...", value_delimiter = ',', num_args = 0..=1, default_missing_value = "true")]
+    pub spread: Vec<bool>,
     /// The options of `CompareArgs` that were not given, but have a default.
     #[arg(skip)]
     pub(crate) defaulted: Vec<String>,
 }
 
 impl ClientArgs {
+    /// Whether mechanisms take the place of the default protocols, which include Calvin.
+    pub(super) fn replaces_protocols(&self) -> bool {
+        self.defaulted.iter().any(|it| it == "protocol")
+            && [&self.timestamps, &self.concurrency, &self.commit].iter().any(|it| !it.is_empty())
+    }
+
     /// The lines of an experiment file, without passwords.
     pub(super) fn text(&self) -> Result<String, String> {
         let urls: Vec<_> =
@@ -52,6 +73,10 @@ impl ClientArgs {
         line(&mut text, "isolation", &self.isolation, quoted);
         line(&mut text, "lock-policy", &self.lock_policy, quoted);
         line(&mut text, "isolation-level", &self.isolation_level, quoted);
+        line(&mut text, "timestamps", &self.timestamps, quoted);
+        line(&mut text, "concurrency", &self.concurrency, quoted);
+        line(&mut text, "commit", &self.commit, quoted);
+        line(&mut text, "skew", &self.skew, quoted);
         Ok(text)
     }
 }

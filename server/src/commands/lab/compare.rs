@@ -20,7 +20,7 @@ pub struct CompareArgs {
     /// Uncertainties of the clocks, up to 10s [default: 0ms to 100ms; with a workload, 0ms,4ms,40ms]
     #[arg(long, value_name = "DURATION,...", value_delimiter = ',')]
     pub epsilon: Vec<String>,
-    /// Commit protocols
+    /// Protocols: `commit_wait`, `two_phase`, `calvin`, `optimistic`, `parallel_commit`, `hlc` or `oracle`
     #[arg(
         long,
         value_name = "NAME,...",
@@ -193,7 +193,7 @@ impl CompareArgs {
         self.workload = Some(name.to_owned());
     }
 
-    /// The sweep of `docs/experiments/compare.md`.
+    /// The sweep of `docs/experiments/compare.toml`.
     fn complete_micro(&mut self) {
         or(&mut self.hot, &[1_000, 10]);
         let hot = self.hot.iter().max().copied().unwrap_or_default();
@@ -204,11 +204,12 @@ impl CompareArgs {
     }
 
     /// The experiment, as a file would have it.
-    fn text(&self) -> String {
+    fn text(&self, further: &ClientArgs) -> String {
         let quoted = |text: &String| toml::Value::from(text.as_str()).to_string();
         let mut text = "name = \"compare\"\n".to_owned();
-        if self.workload.is_none() {
+        if self.workload.is_none() && further.skew.is_empty() {
             text += default_description();
+            text += "worst-skew-for-pairs = true\n";
         }
         line(&mut text, "topology", &self.topology, quoted);
         if !self.only.is_empty() {
@@ -231,10 +232,7 @@ impl CompareArgs {
         line(&mut text, "seed", &[self.seed], u64::to_string);
         text += match self.workload {
             Some(_) => "\n[workload]\n",
-            None => {
-                "worst-skew-for-pairs = true\n\n[workload]\nname = [\"rows\", \"pairs\"]\n\
-                     think = \"10ms\"\n"
-            }
+            None => "\n[workload]\nname = [\"rows\", \"pairs\"]\nthink = \"10ms\"\n",
         };
         line(&mut text, "name", self.workload.as_slice(), quoted);
         line(&mut text, "setup", load.setup.as_slice(), |files| match files.contains('\n') {
@@ -254,6 +252,7 @@ impl CompareArgs {
         line(&mut text, "distributed", &self.distributed, |share| format!("{share:?}"));
         line(&mut text, "operation", &self.operation, quoted);
         line(&mut text, "participants", &self.participants, u64::to_string);
+        line(&mut text, "spread", &further.spread, bool::to_string);
         line(&mut text, "hot", &self.hot, u64::to_string);
         line(&mut text, "clients", &self.clients, u64::to_string);
         line(&mut text, "from", &self.from, quoted);
@@ -297,6 +296,12 @@ pub async fn run(args: CompareArgs) -> Result<(), SweepError> {
 /// # Errors
 /// [`SweepError`].
 pub async fn run_with(mut args: CompareArgs, clients: ClientArgs) -> Result<(), SweepError> {
+    if clients.replaces_protocols() {
+        args.protocol.clear();
+    }
+    if !clients.spread.is_empty() {
+        args.workload.get_or_insert_with(|| "rows".to_owned());
+    }
     if args.workload.is_none() && !clients.isolation_level.is_empty() {
         // The default comparison has no conflicts, so all levels would look alike.
         args.choose_workload();
@@ -308,12 +313,12 @@ pub async fn run_with(mut args: CompareArgs, clients: ClientArgs) -> Result<(), 
         args.completed_for_servers(&clients.defaulted)
     };
     let invalid = |problem| ExperimentError { file: "--url".to_owned(), line: None, problem };
-    let text = clients.text().map_err(invalid)? + &args.text();
+    let text = clients.text().map_err(invalid)? + &args.text(&clients);
     let experiment =
         Experiment::read("compare.toml", &text).map_err(|error| of_option(error, &text))?;
     match perform(experiment, &args.output, &clients.url).await {
         Err(SweepError::Experiment(error)) => Err(of_option(error, &text).into()),
-        done => done,
+        done => done.map(drop),
     }
 }
 
@@ -329,7 +334,7 @@ mod tests {
         let Command::Lab(LabCommand::Compare(args)) = cli.expect("parses").into_command() else {
             panic!("another command");
         };
-        let text = args.completed().text();
+        let text = args.completed().text(&ClientArgs::default());
         let read = Experiment::read("compare.toml", &text);
         read.map_err(|error| of_option(error, &text).to_string())
     }

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use meridian_lab::experiments::Experiment;
+use meridian_lab::experiments::{Experiment, ExperimentError, Suite};
 use meridian_server_node::console::say;
 
 use crate::table::{right_align, table};
@@ -21,6 +21,14 @@ const SHIPPED: &[(&str, &str)] = &embed![
     "commit-wait",
     "compare",
     "contention",
+    "designs",
+    "designs-anomalies",
+    "designs-contention",
+    "designs-distance",
+    "designs-epsilon",
+    "designs-failure",
+    "designs-network",
+    "designs-skew",
     "epochs",
     "epsilon",
     "failover",
@@ -46,6 +54,17 @@ pub(super) fn text(name: &str) -> Option<&'static str> {
     SHIPPED.iter().find(|(shipped, _)| *shipped == name).map(|(_, text)| *text)
 }
 
+/// The number of runs and the title of a shipped experiment.
+fn described(name: &str) -> Result<(usize, String), ExperimentError> {
+    let text = text(name).unwrap_or_default();
+    if let Some(suite) = Suite::read(name, text)? {
+        let runs = suite.parts.iter().map(|part| described(&part.experiment).map(|(runs, _)| runs));
+        return Ok((runs.sum::<Result<_, _>>()?, suite.title));
+    }
+    let runs = Experiment::read(name, text)?.runs;
+    Ok((runs.len(), runs.first().map(|(_, it)| it.title.clone()).unwrap_or_default()))
+}
+
 /// `meridian lab list`: prints the name, size and title of each shipped experiment.
 ///
 /// # Errors
@@ -53,10 +72,9 @@ pub(super) fn text(name: &str) -> Option<&'static str> {
 pub fn list() -> io::Result<()> {
     let mut list = table();
     list.set_header(["name", "runs", "title"]);
-    for (name, text) in SHIPPED {
-        let runs = Experiment::read(name, text).map_err(io::Error::other)?.runs;
-        let title = runs.first().map_or("", |(_, settings)| &settings.title);
-        list.add_row([name, runs.len().to_string().as_str(), title]);
+    for (name, _) in SHIPPED {
+        let (runs, title) = described(name).map_err(io::Error::other)?;
+        list.add_row([(*name).to_owned(), runs.to_string(), title]);
     }
     right_align(&mut list, 1..2);
     say(&format!("{list}\nRun one with: meridian lab run NAME"))
@@ -83,6 +101,10 @@ mod tests {
     #[test]
     fn shipped_experiments_are_valid_and_need_no_files() {
         for (name, text) in SHIPPED {
+            described(name).expect(name);
+            if Suite::read(name, text).expect(name).is_some() {
+                continue;
+            }
             let mut experiment = Experiment::read(name, text).expect(name);
             validate(&experiment).expect(name);
             assert_eq!(inputs::resolve(&mut experiment).len(), 0, "{name}");

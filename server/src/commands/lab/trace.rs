@@ -4,16 +4,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use clap::Args;
-use meridian_lab::experiments::{Protocol, Settings, Span};
+use clap::{Args, Command};
+use meridian_lab::experiments::{Preset, Protocol, Settings, Span};
 use meridian_lab::reports::Timeline;
 use meridian_replication::net::TopologyError;
 use meridian_server_harness::experiment::cluster_copy::ClusterCopy;
 use meridian_server_harness::experiment::testbed::{Testbed, TestbedError};
 use meridian_server_harness::experiment::trace;
 use meridian_server_node::console::say;
-use meridian_server_node::options::{DataPlace, epsilon};
+use meridian_server_node::options::{DataPlace, epsilon, preset};
 use meridian_truetime::{CostModel, World};
+use meridian_txn::ConcurrencyOptions;
+
+use crate::concurrency_args::ConcurrencyArgs;
 
 /// The options of `meridian lab trace`.
 #[derive(Clone, Debug, Args)]
@@ -27,7 +30,7 @@ pub struct TraceArgs {
     /// Uncertainty of the clocks
     #[arg(long, value_name = "DURATION", default_value = "4ms", value_parser = epsilon)]
     pub epsilon: Duration,
-    /// Commit protocol: `commit_wait`, `two_phase` or `calvin`
+    /// Protocol: `commit_wait`, `two_phase`, `calvin`, `optimistic`, `parallel_commit`, `hlc` or `oracle`
     #[arg(long, value_name = "NAME", default_value = "commit_wait", value_parser = protocol)]
     pub protocol: Protocol,
     /// Nodes in each region; under `calvin` each has a partition
@@ -57,6 +60,13 @@ fn protocol(name: &str) -> Result<Protocol, String> {
         .into_iter()
         .find(|protocol| protocol.name() == name)
         .ok_or_else(|| "expected commit_wait, two_phase or calvin".to_owned())
+}
+
+/// Adds [`ConcurrencyArgs`] to the command, and lets `--protocol` name any preset.
+pub(crate) fn augment(command: Command) -> Command {
+    let parser =
+        |name: &str| preset(name).map(|_| Protocol::from(Preset::named(name).unwrap_or_default()));
+    ConcurrencyArgs::augment_args(command.mut_arg("protocol", |it| it.value_parser(parser)))
 }
 
 /// Why there is no trace.
@@ -95,6 +105,14 @@ impl From<TopologyError> for TraceError {
 /// # Errors
 /// [`TraceError`].
 pub fn run(args: &TraceArgs) -> Result<(), TraceError> {
+    run_with(args, ConcurrencyOptions::default())
+}
+
+/// [`run`] with any protocol, isolation and lock policy.
+///
+/// # Errors
+/// [`TraceError`].
+pub fn run_with(args: &TraceArgs, concurrency: ConcurrencyOptions) -> Result<(), TraceError> {
     let settings = Settings {
         topology: args.topology.clone(),
         only: args.only.clone(),
@@ -105,7 +123,7 @@ pub fn run(args: &TraceArgs) -> Result<(), TraceError> {
         ..Settings::default()
     };
     let mut timeline = World::run_virtual(1, CostModel::default(), |world| async {
-        let testbed = Testbed::build(world, &settings, DataPlace::Memory).await?;
+        let testbed = Testbed::build_for(world, &settings, concurrency, DataPlace::Memory).await?;
         let region = args.from.as_ref().map_or(Ok(0), |from| testbed.topology.region(from))?;
         trace::record(&testbed, region, args.setup.as_deref(), args.sql.as_deref()).await
     })?;

@@ -37,9 +37,10 @@ pub fn one(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
     // A new thread, so that the keys of hash maps come from the seed.
     let playing = std::thread::Builder::new().stack_size(meridian_sql::STACK).spawn(move || {
         if args.load {
-            testbed::load(&settings, &args.data).map(|()| Measurement::default())
+            testbed::load_for(&settings, &clients, &args.data).map(|()| Measurement::default())
         } else if args.try_scripts {
-            testbed::try_scripts(&settings, &args.data).map(|()| Measurement::default())
+            testbed::try_scripts_for(&settings, &clients, &args.data)
+                .map(|()| Measurement::default())
         } else {
             testbed::measure(&settings, &clients, &args.data)
         }
@@ -101,7 +102,7 @@ impl Children {
     pub(super) fn run(
         &self,
         settings: &Settings,
-        clients: Option<&ClientSettings>,
+        clients: &ClientSettings,
         command: &[&str],
         data: &Path,
     ) -> Result<Measurement, String> {
@@ -129,8 +130,7 @@ impl Children {
             }
             running.push(child);
         }
-        let mut settings = serde_json::json!(settings).to_string();
-        settings.extend(clients.map(|it| serde_json::json!(it).to_string()));
+        let settings = format!("{}{}", serde_json::json!(settings), serde_json::json!(clients));
         if let Some(mut input) = input {
             // If it has ended already, it says why.
             let _ = input.write_all(settings.as_bytes());

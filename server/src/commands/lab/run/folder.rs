@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use meridian_lab::experiments::ClientSettings;
 use meridian_lab::experiments::outcome::{Results, Run, RunDetails};
-use meridian_lab::experiments::{ClientSettings, Experiment};
 use meridian_lab::reports::{
-    csv_with_details, downtime, page_with_details, plots_with_details, statements,
+    Plot, csv_with_details, downtime, page_with_details, plots_with_details, statements,
     summary_csv_with_details,
 };
 use meridian_server_harness::experiment::inputs;
@@ -18,11 +18,11 @@ use super::OutputArgs;
 use super::error::{SweepError, at};
 
 /// The folder that `--out` names, or `runs/NAME-DATE`.
-pub(super) fn choose(experiment: &Experiment, output: &OutputArgs) -> PathBuf {
+pub(super) fn choose(name: &str, output: &OutputArgs) -> PathBuf {
     output.out.clone().unwrap_or_else(|| {
         let now = World::real(fresh_seed()).true_time().to_string();
         let now: String = now.chars().take(19).map(|c| if c == ':' { '-' } else { c }).collect();
-        PathBuf::from("runs").join(format!("{}-{now}", experiment.name().replace('/', "-")))
+        PathBuf::from("runs").join(format!("{}-{now}", name.replace('/', "-")))
     })
 }
 
@@ -49,7 +49,7 @@ pub(super) fn prepare(
             return Err(SweepError::ChangedInput { file: file.clone(), copy });
         }
     }
-    at(folder, fs::create_dir_all(folder.join("runs")))?;
+    at(folder, fs::create_dir_all(folder))?;
     if is_resumed {
         return Ok(());
     }
@@ -67,7 +67,7 @@ pub(super) fn write_results(
     clients: &[ClientSettings],
     details: &[RunDetails],
     folder: &Path,
-) -> Result<(), SweepError> {
+) -> Result<Vec<Plot>, SweepError> {
     let file = |name: &str, text: &str| {
         let path = folder.join(name);
         at(&path, fs::write(&path, text))
@@ -96,11 +96,13 @@ pub(super) fn write_results(
     for plot in &plots {
         file(&format!("{}.svg", plot.name), &plot.svg)?;
     }
-    file("report.html", &page_with_details(results, &plots, details))
+    file("report.html", &page_with_details(results, &plots, details))?;
+    Ok(plots)
 }
 
 fn run_json(run: &Run, clients: &ClientSettings, details: &RunDetails) -> serde_json::Value {
     let mut settings = serde_json::json!(run.settings);
+    settings["protocol"] = clients.preset(&run.settings).name().into();
     if let Some(all) = settings.as_object_mut().filter(|_| run.settings.is_on_server()) {
         all.retain(|key, _| ClientSettings::SHARED_KEYS.contains(&key.as_str()));
     }

@@ -9,6 +9,7 @@ mod error;
 mod folder;
 mod progress;
 mod servers;
+mod suite;
 mod summary;
 mod sweep;
 
@@ -16,8 +17,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use meridian_lab::experiments::outcome::{Outcome, Results, Run};
-use meridian_lab::experiments::{Experiment, ExperimentError, Protocol};
-use meridian_lab::reports;
+use meridian_lab::experiments::{Experiment, ExperimentError, Protocol, Suite};
+use meridian_lab::reports::{self, Plot};
 use meridian_replication::text_file;
 use meridian_server_harness::experiment::inputs;
 use meridian_server_harness::experiment::validate::validate;
@@ -93,18 +94,30 @@ pub struct OutputArgs {
 /// # Errors
 /// [`SweepError`].
 pub async fn run(args: RunArgs) -> Result<(), SweepError> {
-    let name = args.file.display().to_string();
+    let (name, text) = read(&args.file)?;
+    match Suite::read(&name, &text)? {
+        Some(parts) => suite::run(parts, &text, &args).await,
+        None => perform(checked(&name, text, args.also)?, &args.output, &[]).await.map(drop),
+    }
+}
+
+/// The name and the text of a file, or else of a shipped experiment.
+fn read(file: &Path) -> Result<(String, String), SweepError> {
+    let name = file.display().to_string();
     let text = match list::text(&name) {
-        Some(text) if !args.file.is_file() => text.to_owned(),
-        _ => at(&args.file, text_file::read(&args.file))?,
+        Some(text) if !file.is_file() => text.to_owned(),
+        _ => at(file, text_file::read(file))?,
     };
+    Ok((name, text))
+}
+
+fn checked(name: &str, text: String, also: AlsoArgs) -> Result<Experiment, ExperimentError> {
     // Check the file as it is written, so that errors have its line numbers.
-    let mut written = Experiment::read(&name, &text)?;
+    let mut written = Experiment::read(name, &text)?;
     inputs::resolve(&mut written);
     validate(&written)?;
-    let experiment = Experiment::read(&name, &args.also.added(text));
-    let experiment = experiment.map_err(|error| ExperimentError { line: None, ..error })?;
-    perform(experiment, &args.output, &[]).await
+    Experiment::read(name, &also.added(text))
+        .map_err(|error| ExperimentError { line: None, ..error })
 }
 
 /// Runs an experiment, writes its results and prints their summary. `urls` supply the passwords of its servers.
@@ -115,20 +128,21 @@ pub(super) async fn perform(
     mut experiment: Experiment,
     output: &OutputArgs,
     urls: &[String],
-) -> Result<(), SweepError> {
+) -> Result<(Results, Vec<Plot>), SweepError> {
     let files = inputs::resolve(&mut experiment);
     validate(&experiment)?;
     let servers = Servers::find(&experiment, urls).await?;
     lengthen_for_commit_wait(&mut experiment);
-    let folder = folder::choose(&experiment, output);
+    let folder = folder::choose(experiment.name(), output);
     folder::prepare(&folder, &experiment.text, &files, output.resume)?;
+    at(&folder, std::fs::create_dir_all(folder.join("runs")))?;
     let outcomes = Sweep::new(&experiment, &folder, servers).run_until_signal(output.jobs)?;
     let finished = (0..).zip(&outcomes).filter(|(_, it)| it.is_some());
     let clients: Vec<_> = finished.map(|(run, _)| experiment.clients(run)).collect();
     let (outcomes, details): (Vec<_>, Vec<_>) = outcomes.into_iter().map(Option::unzip).unzip();
     let (results, details): (_, Vec<_>) =
         (results(&experiment, outcomes, &folder), details.into_iter().flatten().collect());
-    folder::write_results(&results, &clients, &details, &folder)?;
+    let plots = folder::write_results(&results, &clients, &details, &folder)?;
     say(&(summary::text(&results, &details) + &summary::details(&results, &details)))?;
     let unmet = summary::unmet_expectation(&results).map(str::to_owned);
     for warning in reports::warnings(&results).into_iter().chain(unmet) {
@@ -139,7 +153,7 @@ pub(super) async fn perform(
         return Err(SweepError::Stopped(folder));
     }
     match summary::runs_with_unexpected_violations(&results) {
-        0 => Ok(()),
+        0 => Ok((results, plots)),
         runs => Err(SweepError::Violations { runs, count: results.runs.len() }),
     }
 }

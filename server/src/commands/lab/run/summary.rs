@@ -2,7 +2,8 @@
 
 use meridian_lab::experiments::outcome::{Results, Run, RunDetails};
 use meridian_lab::reports::{
-    COLUMNS, Sheet, SummaryRow, conflicts, downtime, findings, guarantees, statements, summary_rows,
+    COLUMNS, Sheet, SummaryRow, conflicts, downtime, findings_with_details, guarantees, statements,
+    summary_rows,
 };
 
 use crate::table::{right_align, table};
@@ -44,7 +45,7 @@ pub(super) fn text(results: &Results, details: &[RunDetails]) -> String {
             if policy.is_empty() { String::new() } else { format!(", lock policy {policy}") };
         lines.push(format!("{}: {guarantee} (level {level}{policy})", protocol.name()));
     }
-    lines.extend(findings(results));
+    lines.extend(findings_with_details(results, details));
     for (number, run) in (1..).zip(&results.runs) {
         lines.extend(violation_lines(number, run));
     }

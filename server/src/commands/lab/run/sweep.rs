@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use meridian_lab::experiments::outcome::{Outcome, RunDetails};
-use meridian_lab::experiments::{Experiment, Load, Settings};
+use meridian_lab::experiments::{ClientSettings, Experiment, Load, Settings};
 use meridian_lab::reports;
 use meridian_server_node::console::StopSignals;
 use serde::{Deserialize, Serialize};
@@ -28,15 +28,15 @@ pub(super) struct Sweep<'a> {
     experiment: &'a Experiment,
     folder: &'a Path,
     /// The settings of each data set that runs in virtual time start from.
-    sets: Vec<Settings>,
+    sets: Vec<(Settings, ClientSettings)>,
     children: Children,
     servers: Servers,
 }
 
 impl<'a> Sweep<'a> {
     pub(super) fn new(experiment: &'a Experiment, folder: &'a Path, servers: Servers) -> Self {
-        let runs = experiment.runs.iter().filter(|(_, settings)| !settings.real);
-        let sets = distinct(runs.map(|(_, settings)| settings.data()), Settings::clone);
+        let runs = (0..experiment.runs.len()).filter(|run| !experiment.runs[*run].1.real);
+        let sets = distinct(runs.map(|run| data_set(experiment, run)), Clone::clone);
         Self { experiment, folder, sets, children: Children::default(), servers }
     }
 
@@ -69,8 +69,7 @@ impl<'a> Sweep<'a> {
         let count = runs.len();
         let mut outcomes: Vec<Option<Measurement>> = (0..count).map(|run| self.kept(run)).collect();
         let open: Vec<usize> = (0..count).filter(|run| outcomes[*run].is_none()).collect();
-        let simulated = open.iter().map(|run| &runs[*run].1).filter(|settings| !settings.real);
-        let simulated: Vec<&Settings> = simulated.collect();
+        let simulated: Vec<usize> = open.iter().copied().filter(|run| !runs[*run].1.real).collect();
         self.load(&simulated, jobs)?;
         self.try_scripts(&simulated, jobs)?;
         // Runs in real time would compete for the machine.
@@ -119,15 +118,16 @@ impl<'a> Sweep<'a> {
     }
 
     /// Loads the data sets of these runs.
-    fn load(&self, runs: &[&Settings], jobs: Option<usize>) -> Result<(), SweepError> {
-        let runs = distinct(runs.iter().copied(), |settings| settings.data());
+    fn load(&self, runs: &[usize], jobs: Option<usize>) -> Result<(), SweepError> {
+        let runs = distinct(runs.iter().copied(), |run| data_set(self.experiment, *run));
         let count = runs.len();
         let load = |at: usize| {
             let folder = self.data_folder(runs[at]);
             // An interrupted load may have left a part of it.
             let _ = fs::remove_dir_all(&folder);
             fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
-            self.children.run(&runs[at].data(), None, &["one", "--load"], &folder)
+            let (settings, clients) = data_set(self.experiment, runs[at]);
+            self.children.run(&settings, &clients, &["one", "--load"], &folder)
         };
         let mut progress = Progress::new("data sets", count);
         let loaded = |_, _| progress.advance(|_| " data sets are loaded".to_owned());
@@ -139,17 +139,19 @@ impl<'a> Sweep<'a> {
     }
 
     /// Tries the scripts of these runs, so that a mistake is reported before any run starts.
-    fn try_scripts(&self, runs: &[&Settings], jobs: Option<usize>) -> Result<(), SweepError> {
-        let scripted = runs.iter().copied().filter(|settings| settings.workload.name == "script");
+    fn try_scripts(&self, runs: &[usize], jobs: Option<usize>) -> Result<(), SweepError> {
+        let settings = |run: usize| &self.experiment.runs[run].1;
+        let scripted = runs.iter().copied().filter(|run| settings(*run).workload.name == "script");
         // Runs that differ only in the amount of load share one trial.
-        let trials = distinct(scripted, |settings| {
-            let load = Load { rate: None, clients: None, think: None, ..settings.workload.clone() };
-            (self.data_folder(settings), load)
+        let trials = distinct(scripted, |&run| {
+            let load =
+                Load { rate: None, clients: None, think: None, ..settings(run).workload.clone() };
+            (self.data_folder(run), load)
         });
         let trial = |at: usize| {
             self.children.run(
-                trials[at],
-                None,
+                settings(trials[at]),
+                &self.experiment.clients(trials[at]).data(),
                 &["one", "--try-scripts"],
                 &self.data_folder(trials[at]),
             )
@@ -168,11 +170,11 @@ impl<'a> Sweep<'a> {
             let scratch = self.folder.join("disks");
             // An interrupted run may have left its disks.
             let _ = fs::remove_dir_all(&scratch);
-            let done = self.children.run(settings, Some(&clients), &["one-real"], &scratch);
+            let done = self.children.run(settings, &clients, &["one-real"], &scratch);
             let _ = fs::remove_dir_all(&scratch);
             done?
         } else {
-            self.children.run(settings, Some(&clients), &["one"], &self.data_folder(settings))?
+            self.children.run(settings, &clients, &["one"], &self.data_folder(run))?
         };
         let text = |error: io::Error| error.to_string();
         let records = std::mem::take(&mut outcome.measured.records);
@@ -197,11 +199,16 @@ impl<'a> Sweep<'a> {
     }
 
     /// The folder of the data set that a run in virtual time starts from.
-    fn data_folder(&self, settings: &Settings) -> PathBuf {
-        let data = settings.data();
+    fn data_folder(&self, run: usize) -> PathBuf {
+        let data = data_set(self.experiment, run);
         let set = self.sets.iter().position(|set| *set == data).unwrap_or_default();
         self.folder.join("data").join((set + 1).to_string())
     }
+}
+
+/// The settings that decide what a run's tables hold.
+fn data_set(experiment: &Experiment, run: usize) -> (Settings, ClientSettings) {
+    (experiment.runs[run].1.data(), experiment.clients(run).data())
 }
 
 /// The first item for each key. Settings have no order and no hash, so the search is linear.
