@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::channel::oneshot;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -70,6 +71,8 @@ pub(crate) struct Failpoints(Mutex<State>);
 struct State {
     reached: BTreeMap<&'static str, u64>,
     followed: Option<Vec<Passed>>,
+    /// Points at which the next task is delayed, and who is told of it.
+    holds: Vec<(&'static str, Duration, oneshot::Sender<Passed>)>,
     /// From when on each leader has acted, and until when it could have gone on.
     acted: BTreeMap<Leader, (Timestamp, Timestamp)>,
     /// Whether anybody is held up, and where.
@@ -92,6 +95,16 @@ impl Failpoints {
 
     pub(crate) fn hold_up(&self, seed: u64) {
         self.with(|state| state.chance = Some((StdRng::seed_from_u64(seed), BTreeMap::new())));
+    }
+
+    pub(crate) fn hold_next(
+        &self,
+        point: &'static str,
+        time: Duration,
+    ) -> oneshot::Receiver<Passed> {
+        let (sender, receiver) = oneshot::channel();
+        self.with(|state| state.holds.push((point, time, sender)));
+        receiver
     }
 
     pub(crate) fn follow(&self) {
@@ -135,6 +148,11 @@ impl Failpoints {
                 followed.push(passed);
             }
             *state.reached.entry(point).or_default() += 1;
+            for (_, time, sender) in state.holds.extract_if(.., |it| it.0 == point) {
+                if sender.send(passed).is_ok() {
+                    return Some(time);
+                }
+            }
             let (rng, slow) = state.chance.as_mut()?;
             let slow = slow.entry(point).or_insert_with(|| rng.random_ratio(1, SLOW));
             let held_up = *slow && rng.random_bool(HELD_UP);

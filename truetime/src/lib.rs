@@ -8,6 +8,7 @@ pub mod events;
 pub mod failpoints;
 mod gate;
 mod guarded_clock;
+mod hybrid;
 pub mod interval;
 mod moment;
 pub mod mutants;
@@ -22,6 +23,7 @@ pub use clock::{ClockError, ClockSettings, MAX_EPSILON, SimulatedClock, SystemCl
 pub use compat::*;
 pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Work};
 pub use guarded_clock::GuardedClock;
+pub use hybrid::HybridClock;
 pub use interval::{TrueTime, TtInterval};
 pub use moment::Moment;
 pub use timestamp::Timestamp;

@@ -239,6 +239,12 @@ impl World {
         self.0.failpoints.hold_up(self.0.seed);
     }
 
+    /// Waits for the next task that reaches a failpoint, and delays that task by `time`. In the real world
+    /// no task reaches one.
+    pub async fn hold_next(&self, point: &'static str, time: Duration) -> Option<Passed> {
+        self.0.failpoints.hold_next(point, time).await.ok()
+    }
+
     /// How often marked points were passed in this world, if it is a virtual one.
     #[must_use]
     pub fn reached(&self) -> BTreeMap<&'static str, u64> {

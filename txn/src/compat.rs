@@ -3,7 +3,10 @@
 
 use meridian_truetime::Timestamp;
 
-use crate::api::{Columns, ConflictCause, LockMode, Mode, RowLock, TxnError};
+use crate::api::{
+    Columns, CommitKind, CommitPath, CommitProtocol, ConflictCause, LockMode, Mode, Protocol,
+    RowLock, TimestampSource, TxnError,
+};
 
 #[doc(hidden)]
 pub use crate::failpoints as points;
@@ -66,6 +69,28 @@ pub(crate) mod failpoint_names {
     };
 }
 
+impl From<CommitProtocol> for Protocol {
+    fn from(protocol: CommitProtocol) -> Self {
+        match protocol {
+            CommitProtocol::CommitWait => Self::CommitWait,
+            CommitProtocol::TwoPhase => Self::TwoPhase,
+            CommitProtocol::Calvin => Self::Calvin,
+        }
+    }
+}
+
+/// Logs and messages record only whether a commit has commit wait. `TwoPhase` stands for the one other
+/// source of timestamps that a cluster has.
+impl From<Protocol> for CommitProtocol {
+    fn from(protocol: Protocol) -> Self {
+        match protocol.mechanisms().map(|it| it.timestamps) {
+            Some(TimestampSource::TrueTime) => Self::CommitWait,
+            Some(_) => Self::TwoPhase,
+            None => Self::Calvin,
+        }
+    }
+}
+
 impl From<Mode> for LockMode {
     fn from(mode: Mode) -> Self {
         match mode {
@@ -105,5 +130,39 @@ impl ConflictCause {
         let all =
             [Self::Wound, deadlock, Self::WriteConflict, Self::ReadValidation, Self::LostLocks];
         all.into_iter().find(|cause| cause.name() == name)
+    }
+}
+
+/// In the same way, a leader sends the timestamp at which an uncertain read must restart.
+const UNCERTAIN: &str = "uncertain up to ";
+
+impl TxnError {
+    pub(crate) fn uncertain(at: Timestamp) -> Self {
+        Self::Refused { message: format!("{UNCERTAIN}{}", at.as_nanos()), hint: None }
+    }
+
+    pub(crate) fn as_uncertain(&self) -> Option<Timestamp> {
+        let Self::Refused { message, .. } = self else { return None };
+        message.strip_prefix(UNCERTAIN)?.parse().ok().map(Timestamp::from_nanos)
+    }
+}
+
+impl From<CommitKind> for CommitPath {
+    fn from(kind: CommitKind) -> Self {
+        match kind {
+            CommitKind::ReadOnly => Self::ReadOnly,
+            CommitKind::OneTablet => Self::OneTablet,
+            CommitKind::OneEntry => Self::OneEntry,
+            CommitKind::TwoPhase | CommitKind::Parallel => Self::TwoPhase,
+            CommitKind::Sequenced => Self::Sequenced,
+        }
+    }
+}
+
+impl CommitKind {
+    /// The name that SQL clients see in `meridian.last_commit`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        if self == Self::Parallel { "parallel_commit" } else { CommitPath::from(self).name() }
     }
 }

@@ -64,13 +64,14 @@ mod tablets;
 pub mod waits;
 
 pub use api::{
-    AdvisoryLock, Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, Columns, CommitPath,
-    CommitProtocol, CommitReport, Computed, ConcurrencyOptions, ConflictCause, Isolation,
-    LeasedRead, Lock, LockEpoch, LockMode, LockPolicy, LockSavepoint, LockedRow, Member, Mode,
-    Mutation, OnePhaseTxn, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, RowLock,
+    AdvisoryLock, Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, ClockStamp, Columns,
+    CommitKind, CommitMethod, CommitPath, CommitProtocol, CommitReport, Computed,
+    ConcurrencyMethod, ConcurrencyOptions, ConflictCause, Isolation, LeasedRead, Lock, LockEpoch,
+    LockMode, LockPolicy, LockSavepoint, LockedRow, Mechanisms, Member, Mode, Mutation,
+    OnePhaseTxn, OwnWrites, Phases, Procedures, Protocol, ReadAt, ReadSet, Row, RowLock,
     RowLockRequest, SOON, Savepoint, ScanRequest, ScanResult, TableMode, TabletLock, TabletRead,
-    TabletStatus, TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer, WriteRequest, changes_within,
-    row_of,
+    TabletStatus, TimestampSource, TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer, WriteRequest,
+    changes_within, row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;
@@ -83,6 +84,7 @@ pub use gateway::table_locks::TableLocks;
 pub use gateway::transaction::Transaction;
 pub use gateway::transaction::locking::Locking;
 pub use gateway::transaction::state::{ReadRanges, Visits, Wait};
+pub use gateway::uncertain_reads::UncertainReads;
 pub use meridian_replication::admission::Safeguards;
 pub use meridian_replication::{Generation, Placement, PlacementChange, TabletDescriptor};
 pub use node::{MembershipOptions, NodeOptions};

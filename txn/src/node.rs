@@ -11,7 +11,7 @@ use meridian_replication::{Host, PlacementChange, Timing, clock_monitor};
 use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
-use crate::api::{ConcurrencyOptions, Member, Result, TxnError};
+use crate::api::{ConcurrencyOptions, Member, Protocol, Result, TimestampSource, TxnError};
 use crate::calvin::{self, CalvinOptions};
 use crate::gateway::Node;
 use crate::gateway::roster::{Policy, Roster};
@@ -139,6 +139,7 @@ impl Node {
         let (policy, safeguards, sequencers) =
             (cluster.policy, cluster.safeguards, cluster.sequencers.take());
         let concurrency = cluster.concurrency;
+        fix_timestamps(&storage, concurrency.protocol.and_then(Protocol::fixed_timestamps))?;
         let partitions = sequenced.map_or(1, |options| options.partitions);
         let roster = roster(id, members, partitions, &storage, cluster)?;
         let known = roster.membership();
@@ -224,10 +225,26 @@ fn roster(
     Ok(Roster::new(own, members, distances, membership))
 }
 
+/// Records the source of timestamps that all transactions of the cluster use, or checks it against the data.
+fn fix_timestamps(storage: &Storage, wanted: Option<TimestampSource>) -> Result<()> {
+    const RECORD: &[u8] = b"timestamps";
+    let (view, wanted) = (storage.data.snapshot()?, wanted.map(|it| it.name().as_bytes()));
+    match (view.record(RECORD)?, wanted) {
+        (stored, _) if stored.as_deref() == wanted => Ok(()),
+        (None, Some(wanted)) if !spanner::has_data(&view)? => {
+            let mut batch = WriteBatch::new();
+            batch.put_record(RECORD.to_vec(), wanted.to_vec());
+            storage.data.commit(batch)?;
+            Ok(())
+        }
+        _ => Err(another_protocol()),
+    }
+}
+
 fn another_protocol() -> TxnError {
     TxnError::refused(
         "the data belongs to a cluster with another commit protocol",
-        "Whether a cluster uses `calvin` is fixed when it is created. Use another data folder, \
-         or the protocol that it was created with.",
+        "Whether a cluster uses `calvin`, `hlc` or `oracle` is fixed when it is created. Use another \
+         data folder, or the protocol that it was created with.",
     )
 }

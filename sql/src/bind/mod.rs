@@ -156,6 +156,11 @@ impl Bound {
         &self.parts[self.main].kind
     }
 
+    /// Whether it scans a table, or calls a function that might.
+    pub(crate) fn may_read(&self) -> bool {
+        self.effects.scans > 0 || self.effects.routines.iter().any(|it| it.is_function())
+    }
+
     /// See [`Part::subqueries`].
     pub(crate) fn subqueries(&self) -> &[(usize, Source)] {
         &self.parts[self.main].subqueries

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
-use meridian_txn::TxnError;
+use meridian_txn::{CommitKind, TxnError};
 
 use super::transaction::{Block, Work};
 use super::{LastCommit, StatementContext};
@@ -33,7 +33,9 @@ impl StatementContext {
         self.committing = None;
         self.high_water.raise(txn.seen());
         let at = committed.inspect_err(|error| self.monitor.note_error(&txn_error(error)))?;
-        let (protocol, path, report) = (self.settings.protocol(), txn.commit_path(), txn.report());
+        let (protocol, report) = (self.settings.preset(), txn.report());
+        let path =
+            txn.in_cluster().map_or(CommitKind::OneTablet, meridian_txn::Transaction::commit_kind);
         self.record_commit(at, LastCommit { protocol, path, report, ..LastCommit::default() });
         Ok(at)
     }

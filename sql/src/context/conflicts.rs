@@ -48,6 +48,9 @@ fn detail(cause: &ConflictCause) -> String {
         ConflictCause::Wound => "Wound: an older transaction took this one's locks.",
         ConflictCause::WriteConflict => "Write conflict: a row has changed since the snapshot.",
         ConflictCause::ReadValidation => "Read validation: a row has changed since it was read.",
+        ConflictCause::Uncertainty => {
+            "Uncertainty: the snapshot may lack an earlier write, and cannot be moved."
+        }
         _ => "Lost locks: a tablet was split or changed its leader, or the commit timed out.",
     }
     .to_owned()

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use meridian_truetime::Timestamp;
-use meridian_txn::{CommitProtocol, OwnWrites, TableLocks, TxnError, Wait};
+use meridian_txn::{CommitProtocol, OwnWrites, TableLocks, TxnError, UncertainReads, Wait};
 
 use super::calls::Requests;
 use super::deferred::Deferred;
@@ -37,6 +37,7 @@ pub(crate) struct Execution {
     high_water: HighWater,
     fences: PassedFences,
     reserves: Reserves,
+    uncertain: Option<Arc<UncertainReads>>,
     deferred: Option<Arc<Mutex<Deferred>>>,
     /// The transaction's writes at the start of the statement, if more may follow before it has read.
     start: Option<OwnWrites>,
@@ -60,6 +61,7 @@ impl StatementContext {
             high_water: self.high_water.clone(),
             fences: self.view.fences.clone(),
             reserves: self.reserves(),
+            uncertain: self.uncertain_reads(),
             deferred: self.block.as_ref().map(|block| Arc::clone(&block.deferred)),
             start: self.frame.visible_writes.clone(),
         };
@@ -98,7 +100,14 @@ impl Execution {
     pub(crate) fn scans(&self, reads: Reads) -> Arc<ScanContext> {
         let (high_water, readers) = (self.high_water.clone(), Arc::clone(self.tablets().readers()));
         let (fences, reserves) = (self.fences.clone(), self.reserves.clone());
-        Arc::new(ScanContext::new(reads, high_water, readers, fences, reserves))
+        Arc::new(ScanContext::new(
+            reads,
+            high_water,
+            readers,
+            fences,
+            reserves,
+            self.uncertain.clone(),
+        ))
     }
 
     /// The timestamp of a strong read that begins now.

@@ -5,10 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use meridian_sql_catalog::Validity;
 use meridian_sql_types::SqlError;
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::Reading;
+use meridian_txn::{ReadAt, Reading};
 
 use super::StatementContext;
+use super::transaction::Work;
 use crate::error_mapping::schema_changed;
+use crate::exec::scan::Reads;
 use crate::tablets::Transaction;
 use crate::tablets::catalog_cache::Loaded;
 
@@ -68,6 +70,10 @@ impl StatementContext {
     /// Prepares a new transaction for the client's statements.
     pub(crate) async fn apply_isolation(&self, txn: &dyn Transaction) {
         let Some(txn) = txn.in_cluster() else { return };
+        txn.use_protocol(self.settings.preset());
+        if txn.is_optimistic() {
+            txn.commit_after(self.base_catalog().committed());
+        }
         if self.isolation() < Level::Serializable {
             txn.relax_isolation();
         }
@@ -88,12 +94,16 @@ impl StatementContext {
         Some(Snapshot { at, is_repeatable })
     }
 
-    pub(super) fn new_snapshot(&self) -> Timestamp {
-        self.frame.snapshot.unwrap_or_else(|| {
-            let seen = self.block_txn().map_or_else(|| self.high_water.get(), |txn| txn.seen());
-            let present = self.settings.protocol().present(self.tablets().now());
-            present.max(seen).max(self.base_catalog().committed())
-        })
+    /// Replaces the transaction's snapshot by a later one, at which its reads have the same results.
+    pub(super) fn move_snapshot(&mut self, at: Timestamp) {
+        let (reading, catalog) = (self.tablets().readers().read_at(at), self.base_catalog());
+        let Some(block) = &mut self.block else { return };
+        if let Some(snapshot) = block.snapshot.get_mut() {
+            snapshot.reading = reading;
+        } else {
+            block.work = Work::Reads(Reads::At(ReadAt::Exact(at)), reading);
+            self.view.pin(catalog, at);
+        }
     }
 
     /// Makes `at` the snapshot of the open transaction unless it has one, and returns its snapshot.

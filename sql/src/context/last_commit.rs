@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_truetime::Timestamp;
-use meridian_txn::{CommitPath, CommitProtocol, CommitReport};
+use meridian_txn::{CommitKind, CommitReport, Protocol};
 use serde::{Deserialize, Serialize};
 
 use super::retries::Retries;
@@ -11,8 +11,8 @@ use super::retries::Retries;
 /// What is known of a commit.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LastCommit {
-    pub(crate) protocol: CommitProtocol,
-    pub(crate) path: CommitPath,
+    pub(crate) protocol: Protocol,
+    pub(crate) path: CommitKind,
     pub(crate) report: CommitReport,
     /// How often the server has retried a statement since the commit before.
     pub(crate) retries: Retries,

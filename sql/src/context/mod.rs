@@ -15,14 +15,17 @@ mod monitor;
 mod reads;
 mod retries;
 pub(crate) mod settings;
+mod snapshots;
 pub(crate) mod staleness;
 mod table_locks;
 pub(crate) mod transaction;
+mod uncertainty;
 mod watch;
 
 pub(crate) use calls::{Host, Requests};
 pub(crate) use execution::Execution;
 pub(crate) use reads::Survey;
+pub(crate) use snapshots::TableUse;
 pub(crate) use transaction::Series;
 pub(crate) use watch::Watch;
 
@@ -202,7 +205,9 @@ impl StatementContext {
         parameters: SessionParameters,
     ) -> Result<Self, SqlError> {
         let (user, role_id) = authority::split(&parameters.user);
-        let mut settings = Settings::new(user, resources.protocol);
+        let node = resources.tablets.node();
+        let preset = node.and_then(|node| node.concurrency().protocol);
+        let mut settings = Settings::new(user, preset.unwrap_or(resources.protocol.into()));
         settings.has_weak_isolation = resources.has_weak_isolation();
         for (name, value) in &parameters.options {
             settings.start_with(name, value)?;
@@ -210,7 +215,6 @@ impl StatementContext {
         let numbers = Arc::new(Numbers::new(&resources.sequences));
         let (database, id) = database::split(&parameters.database);
         let catalog_cache = id.map_or_else(OnceLock::new, |id| resources.catalog.of(id).into());
-        let node = resources.tablets.node();
         let client = node.map(|node| node.open_session(parameters.backend.pid));
         let locker = node.zip(client.as_ref()).filter(|_| settings.has_weak_isolation);
         let table_locks = locker.map(|(node, client)| Arc::new(TableLocks::new(node, client)));
@@ -530,6 +534,7 @@ impl StatementContext {
         (self.reserves_tables, self.reads_under_locks) = (false, false);
         // A statement that was canceled may have left a function's frame.
         self.frame = Frame::default();
+        self.forget_uncertainty();
         self.statement_began = self.checkpoint();
     }
 

@@ -33,7 +33,14 @@ impl StatementContext {
     pub(crate) fn statement(&self, reads: Reads) -> Arc<ScanContext> {
         let readers = Arc::clone(self.resources.tablets.readers());
         let (high_water, fences) = (self.high_water.clone(), self.view.fences.clone());
-        Arc::new(ScanContext::new(reads, high_water, readers, fences, self.reserves()))
+        Arc::new(ScanContext::new(
+            reads,
+            high_water,
+            readers,
+            fences,
+            self.reserves(),
+            self.uncertain_reads(),
+        ))
     }
 
     pub(super) fn reserves(&self) -> Reserves {
@@ -111,13 +118,12 @@ impl Survey {
         let min =
             context.high_water().get().max(self.since).max(context.base_catalog().committed());
         let protocol = context.settings().protocol();
-        let is_lone = self.read.len() == 1 && protocol.has_leaders();
-        Ok(if (is_lone || self.read.is_empty()) && !self.repeats {
-            let now = context.tablets().now();
-            ReadAt::Strong { min, began: protocol.present(now) }
-        } else {
-            ReadAt::Exact(context.strong().await?.max(min))
-        })
+        if self.read.is_empty() && !self.repeats {
+            return Ok(ReadAt::Strong { min, began: protocol.present(context.tablets().now()) });
+        }
+        let began = context.snapshot_time().await?;
+        let is_lone = self.read.len() == 1 && protocol.has_leaders() && !self.repeats;
+        Ok(if is_lone { ReadAt::Strong { min, began } } else { ReadAt::Exact(began.max(min)) })
     }
 
     /// Notes whether tablets that are not known yet are read too.

@@ -6,8 +6,15 @@ use meridian_txn::ConflictCause;
 use serde::{Deserialize, Serialize};
 
 /// The names of [`ConflictCause`], and a last one for all else, such as a changed schema.
-const CAUSES: [&str; 6] =
-    ["wound", "deadlock", "write_conflict", "read_validation", "lost_locks", "other"];
+const CAUSES: [&str; 7] = [
+    "wound",
+    "deadlock",
+    "write_conflict",
+    "read_validation",
+    "lost_locks",
+    "uncertainty",
+    "other",
+];
 
 /// A count for each of [`CAUSES`].
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_sql_parser::search_path::{path_entries, schemas_of};
 use meridian_sql_types::{SessionFormat, SqlError, SqlState, TimeZone};
-use meridian_txn::CommitProtocol;
+use meridian_txn::{CommitProtocol, Protocol};
 
 use super::authority::NO_ROLE;
 use super::isolation::Level;
@@ -183,9 +183,17 @@ const SETTINGS: &[Setting] = &[
     setting(
         "meridian.commit_protocol",
         "commit_wait",
-        Kind::Choice(&["commit_wait", "two_phase", "calvin"]),
+        Kind::Choice(&[
+            "commit_wait",
+            "two_phase",
+            "calvin",
+            "optimistic",
+            "parallel_commit",
+            "hlc",
+            "oracle",
+        ]),
         false,
-        "The commit protocol: commit_wait, two_phase or calvin.",
+        "The protocol of the transactions that begin next.",
     ),
     setting(
         "meridian.fast_path",
@@ -332,10 +340,10 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The defaults.
-    pub(crate) fn new(user: &str, protocol: CommitProtocol) -> Self {
+    pub(crate) fn new(user: &str, protocol: impl Into<Protocol>) -> Self {
         let initial = BTreeMap::from([
             ("session_authorization", user.to_owned()),
-            ("meridian.commit_protocol", protocol.name().to_owned()),
+            ("meridian.commit_protocol", protocol.into().name().to_owned()),
         ]);
         Self {
             changed: BTreeMap::new(),
@@ -405,7 +413,9 @@ impl Settings {
             return Level::Serializable;
         }
         let name = wanted.or_else(|| self.given("default_transaction_isolation"));
-        name.map_or(Level::ReadCommitted, Level::named)
+        let level = name.map_or(Level::ReadCommitted, Level::named);
+        // An optimistic transaction has one snapshot.
+        if self.preset().is_optimistic() { level.max(Level::RepeatableRead) } else { level }
     }
 
     /// Changes a value; what the client has to be told, if anything.
@@ -444,16 +454,15 @@ impl Settings {
         Ok(setting.reported.then(|| (setting.name.to_owned(), value)))
     }
 
-    /// A cluster cannot switch between protocols with and without leaders.
+    /// Some protocols need every transaction of the cluster to take part.
     fn check_protocol(&self, setting: &Setting, wanted: &str) -> Result<(), SqlError> {
-        let has_leaders = CommitProtocol::named(wanted).is_none_or(CommitProtocol::has_leaders);
-        let stays = has_leaders == self.protocol().has_leaders();
+        let stays = Protocol::named(wanted).is_none_or(|it| self.preset().can_switch_to(it));
         if setting.name != "meridian.commit_protocol" || stays {
             return Ok(());
         }
         let message = format!("cannot change the commit protocol to \"{wanted}\" in this cluster");
         Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message)
-            .detail("Whether a cluster uses \"calvin\" is fixed when it is created.")
+            .detail("Whether a cluster uses \"calvin\", \"hlc\" or \"oracle\" is fixed when it is created.")
             .hint("Start another cluster with --protocol."))
     }
 
@@ -553,8 +562,13 @@ impl Settings {
 
     /// How the session's transactions commit.
     pub(crate) fn protocol(&self) -> CommitProtocol {
+        self.preset().into()
+    }
+
+    /// The same with its concurrency control and atomic commit.
+    pub(crate) fn preset(&self) -> Protocol {
         let name = self.get("meridian.commit_protocol").map_or("", |(_, name)| name);
-        CommitProtocol::named(name).unwrap_or_default()
+        Protocol::named(name).unwrap_or_default()
     }
 
     pub(crate) fn read_staleness(&self) -> ReadStaleness {

@@ -1,6 +1,5 @@
 //! The table locks of a transaction. Only a cluster with PostgreSQL's isolation levels has them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_catalog::relation_oid;
@@ -9,7 +8,6 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{TableLocks, TableMode, Wait};
 
 use super::StatementContext;
-use super::isolation::Level;
 use crate::error_mapping::txn_error;
 
 impl StatementContext {
@@ -45,26 +43,6 @@ impl StatementContext {
             {
                 self.validate_under(&newer)?;
             }
-        }
-        Ok(())
-    }
-
-    /// Locks the relations of a query or a write. As in PostgreSQL, READ COMMITTED takes its snapshot
-    /// afterwards, and REPEATABLE READ before.
-    pub(crate) async fn lock_tables(
-        &self,
-        modes: &BTreeMap<u64, TableMode>,
-    ) -> Result<(), SqlError> {
-        if modes.is_empty() {
-            return Ok(());
-        }
-        let keeps_snapshot = self.isolation() == Level::RepeatableRead && !self.reads_under_locks;
-        let before = keeps_snapshot.then(|| self.new_snapshot());
-        for (id, mode) in modes {
-            self.lock_table(*id, *mode).await?;
-        }
-        if let Some(at) = before {
-            self.keep_snapshot(at);
         }
         Ok(())
     }

@@ -304,10 +304,11 @@ impl StatementContext {
 
     /// Chooses the timestamp of a read-only block.
     async fn begin_snapshot(&self) -> Result<Work, SqlError> {
-        let strong = self.strong().await.map_err(|error| txn_error(&error))?;
         let (now, readers) = (self.tablets().now().earliest, self.tablets().readers());
         Ok(match self.checked_staleness().map_err(|error| txn_error(&error))? {
             ReadStaleness::Strong => {
+                self.begin_uncertainty();
+                let strong = self.snapshot_time().await.map_err(|error| txn_error(&error))?;
                 let catalog = self.base_catalog();
                 let at = strong.max(self.high_water.get()).max(catalog.committed());
                 self.view.pin(catalog, at);

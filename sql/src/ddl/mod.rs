@@ -270,6 +270,9 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
     context.reads_under_locks = !only_reads;
     if let Some(txn) = context.block_txn().and_then(|txn| txn.in_cluster()) {
         txn.rely_on_locks();
+        if !matches!(task, Task::Definition(Definition::SetConstraints { .. })) {
+            txn.use_locks().await.map_err(|error| txn_error(&error))?;
+        }
     }
     let outcome = Box::pin(dispatch(context, task)).await;
     (context.reserves_tables, context.reads_under_locks) = (false, false);

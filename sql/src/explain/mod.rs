@@ -20,7 +20,7 @@ use meridian_storage::KeyRange;
 use meridian_txn::Visits;
 
 use crate::bind::{Action, BoundKind, Source, Unbound};
-use crate::context::StatementContext;
+use crate::context::{StatementContext, TableUse};
 use crate::error_mapping::sql_error;
 use crate::exec::scan::ScanExec;
 use crate::exec::scan::operator::{Part, title};
@@ -208,7 +208,9 @@ async fn explain_query(
         context.open_series();
         context.use_block().await?;
     }
-    context.lock_tables(&bound.effects.locks).await?;
+    context
+        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), writes: false })
+        .await?;
     let (mut execution, mut requests) = query::execution_calling(context, routines);
     let watch = Arc::clone(execution.watch.insert(Arc::default()));
     let env = execution.tablets().env();

@@ -12,6 +12,7 @@ pub(crate) use in_transaction::InTransaction;
 pub(crate) use planned::{Planned, logical};
 pub(crate) use rows::start;
 
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
@@ -21,9 +22,9 @@ use futures::stream::{StreamExt, TryStreamExt};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
-use crate::bind::{Bound, Effects, Shape, Shown, Unbound};
-use crate::context::{Execution, Requests, StatementContext};
-use crate::error_mapping::{QueryError, Staleness, panicked, sql_error};
+use crate::bind::{Bound, Effects, Shape, Shown, Unbound, is_literal};
+use crate::context::{Execution, Requests, StatementContext, TableUse};
+use crate::error_mapping::{QueryError, Staleness, panicked, sql_error, txn_cause};
 use crate::exec::rows::Output;
 use crate::exec::scan::Under;
 use crate::exec::scan::operator::Batches;
@@ -36,6 +37,8 @@ use crate::tablets::backoff::Backoff;
 
 /// How often a query is planned again because its tablets or its snapshot had gone.
 const ATTEMPTS: usize = 4;
+/// How much of a result is held back while its snapshot is uncertain.
+const HELD_BYTES: usize = 1 << 20;
 
 /// Runs a query.
 pub(crate) async fn select(
@@ -137,7 +140,9 @@ async fn try_select(
     {
         return Ok(None);
     }
-    context.lock_tables(&bound.effects.locks).await?;
+    context
+        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), writes: false })
+        .await?;
     let (execution, mut requests) = execution_calling(context, routines);
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     let (Shape { columns, schema }, output) =
@@ -146,6 +151,11 @@ async fn try_select(
     if !routines.is_empty() || locks_in_subqueries {
         // The session answers calls only while it runs the statement.
         batches = context.serve(&mut requests, rows::buffered(&execution, batches)).await?;
+    }
+    if context.uncertain_reads().is_some()
+        && (execution.snapshot.is_some() || context.block_txn().is_none())
+    {
+        batches = held_back(batches).await?;
     }
     answered(columns, batches).await.map(Some)
 }
@@ -198,6 +208,8 @@ pub(crate) async fn evaluate(
     parameters: &Parameters,
     pg_type: PgType,
 ) -> Result<ScalarValue, SqlError> {
+    let reads = !(is_literal(expr) || matches!(expr, ast::Expr::Value(_)));
+    context.begin_reads(&BTreeMap::new(), TableUse { reads, writes: false }).await?;
     let (scope, (execution, mut requests)) = (context.scope(), context.execution());
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     context.serve(&mut requests, evaluator.argument(expr, pg_type)).await
@@ -213,6 +225,23 @@ pub(crate) fn execution_calling(
         execution.hide_later_writes(&mut requests, txn.as_ref());
     }
     (execution, requests)
+}
+
+/// Reads the first rows ahead, because a query cannot restart after an uncertain read once it has sent any.
+async fn held_back(mut batches: Batches) -> Result<Batches, DataFusionError> {
+    let (mut held, mut size) = (Vec::new(), 0);
+    while size < HELD_BYTES {
+        match batches.next().await {
+            Some(Ok(batch)) => {
+                size += batch.get_array_memory_size();
+                held.push(Ok(batch));
+            }
+            Some(Err(error)) if txn_cause(&error).is_some() => return Err(error),
+            // A cursor may never fetch the row that fails.
+            last => return Ok(futures::stream::iter(held.into_iter().chain(last)).boxed()),
+        }
+    }
+    Ok(futures::stream::iter(held).chain(batches).boxed())
 }
 
 /// Rows on their way to a client.

@@ -53,7 +53,7 @@ use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::waits::{Served, Span, Tracker};
-use meridian_txn::{Node, TxnError};
+use meridian_txn::{ClockStamp, Node, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
@@ -95,6 +95,7 @@ struct Request {
     settings: BTreeMap<String, String>,
     /// What the session has seen.
     seen: Timestamp,
+    stamp: ClockStamp,
 }
 
 /// What the gateway hears: some [`Answer::Busy`], then notices and rows, then one of the others.
@@ -120,6 +121,7 @@ struct Done {
     report: LastCommit,
     /// What its session has seen.
     seen: Timestamp,
+    stamp: ClockStamp,
     /// From its arrival to its answer.
     took: Duration,
     /// When that was sent, by the leader's clock.
@@ -189,6 +191,10 @@ fn expect_transfer(tablets: &dyn Tablets, message: &[u8]) {
     }
 }
 
+fn stamp_of(tablets: &dyn Tablets) -> ClockStamp {
+    tablets.node().map(|node| node.stamp()).unwrap_or_default()
+}
+
 fn unknown(reason: impl fmt::Display) -> SqlError {
     txn_error(&TxnError::Unknown { reason: reason.to_string() })
 }
@@ -241,7 +247,8 @@ impl Session {
             concerned.iter().for_each(|(tablet, _)| tablets.forget_leader(*tablet));
         }
         let Some((rows, done)) = outcome? else { return Ok(None) };
-        let Done { tag, columns, report: mut commit, seen, took, answered } = done;
+        let Done { tag, columns, report: mut commit, seen, stamp, took, answered } = done;
+        tablets.node().inspect(|node| node.observe(stamp));
         let there_and_back = env.moment().since(began).saturating_sub(took);
         let back = tablets.now().middle().since(answered).min(there_and_back);
         commit.report.gateway += there_and_back - back;
@@ -282,6 +289,7 @@ impl Session {
             database: self.context.resolved_database(),
             settings,
             seen: self.context.high_water().get(),
+            stamp: stamp_of(&**self.context.tablets()),
         };
         encode(&request).map_err(|error| txn_error(&error))
     }
@@ -390,6 +398,7 @@ async fn run(
     let env = resources.tablets.env();
     let began = env.moment();
     let Request { sql, types, values, user, database, settings: options, seen, .. } = request;
+    resources.tablets.node().inspect(|node| node.observe(request.stamp));
     let values = values_of(values.as_deref())?;
     let mut statement = parse_one(&sql)?;
     if let Some(ast::Statement::Prepare { statement: inner, .. }) =
@@ -448,8 +457,16 @@ async fn run(
         answers.push(Answer::Rows(write_batch(&piece).map_err(unknown)?));
     }
     let (seen, took) = (session.context.high_water().get(), env.moment().since(began));
-    let answered = resources.tablets.now().middle();
-    answers.push(Answer::Done(Box::new(Done { tag, columns, report, seen, took, answered })));
+    let (answered, stamp) = (resources.tablets.now().middle(), stamp_of(&*resources.tablets));
+    answers.push(Answer::Done(Box::new(Done {
+        tag,
+        columns,
+        report,
+        seen,
+        stamp,
+        took,
+        answered,
+    })));
     Ok(answers)
 }
 

@@ -10,8 +10,10 @@ use meridian_sql_types::{PgType, SqlError};
 
 use super::describe::describe;
 use crate::admin::cluster_call;
+use crate::bind::Unbound;
 use crate::context::StatementContext;
 use crate::outcome::Outcome;
+use crate::plan::Parameters;
 use crate::plpgsql::Executor;
 use crate::prepared::{Prepared, PreparedInner};
 use crate::{query, write};
@@ -60,17 +62,34 @@ impl Executor for Nested<'_> {
         Box::pin(async move {
             let (parameters, statement) =
                 (prepared.arguments(values), prepared.unbound().ok_or_else(not_in_function)?);
-            match statement.as_query().map(cluster_call) {
-                None => {
-                    self.context.check_may_write(statement.verb())?;
-                    Box::pin(write::run(self.context, &statement, &parameters)).await
+            loop {
+                let point = self.context.restart_point();
+                match self.run(&statement, &parameters).await {
+                    Err(error)
+                        if Box::pin(self.context.restart_if_uncertain(&error, point)).await => {}
+                    outcome => return outcome,
                 }
-                Some(Some(call)) => {
-                    self.context.require_superuser("change the cluster")?;
-                    Box::pin(call.run(self.context, &parameters)).await
-                }
-                Some(None) => query::select(self.context, &statement, &parameters).await,
             }
         })
+    }
+}
+
+impl Nested<'_> {
+    async fn run(
+        &mut self,
+        statement: &Unbound<'_>,
+        parameters: &Parameters,
+    ) -> Result<Outcome, SqlError> {
+        match statement.as_query().map(cluster_call) {
+            None => {
+                self.context.check_may_write(statement.verb())?;
+                Box::pin(write::run(self.context, statement, parameters)).await
+            }
+            Some(Some(call)) => {
+                self.context.require_superuser("change the cluster")?;
+                Box::pin(call.run(self.context, parameters)).await
+            }
+            Some(None) => query::select(self.context, statement, parameters).await,
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 use datafusion::common::ScalarValue;
 use meridian_sql_parser::Kind;
+use meridian_sql_parser::statement::cursor::CursorStatement;
 use meridian_sql_types::{PgType, SqlError};
 
 use super::Session;
@@ -25,7 +26,7 @@ impl Session {
         }
         let mut again: Option<Backoff> = None;
         loop {
-            let attempt = self.context.begin_attempt();
+            let (attempt, point) = (self.context.begin_attempt(), self.context.restart_point());
             let error = match self.attempt(prepared, values, series).await {
                 Ok(outcome) => match self.context.confirm_catalog().await {
                     Ok(()) => {
@@ -36,6 +37,11 @@ impl Session {
                 },
                 Err(error) => Box::pin(self.context.confirm_error(error)).await,
             };
+            // A cursor has returned rows of its snapshot before.
+            let is_fetch = matches!(prepared.statement().kind(), Kind::Cursor(it) if !matches!(**it, CursorStatement::Declare(_)));
+            if !is_fetch && Box::pin(self.context.restart_if_uncertain(&error, point)).await {
+                continue;
+            }
             if !self.context.replan(attempt) {
                 return Err(error);
             }

@@ -139,7 +139,9 @@ impl Orphans {
         &self,
         work: &Work<'_>,
     ) -> Result<Option<Timestamp>, QueryError> {
-        let Some((snapshot, txn)) = work.execution.snapshot.zip(work.txn.in_cluster()) else {
+        let Some((snapshot, txn)) =
+            work.execution.snapshot.zip(work.txn.in_cluster().filter(|txn| !txn.is_optimistic()))
+        else {
             return Ok(None);
         };
         // A transaction can refer to a row of a global table without locking it.

@@ -12,7 +12,7 @@ use super::copy_from::CopiedRows;
 use super::violations::duplicate;
 use super::work::{Work, Written};
 use crate::bind::{Shape, Unbound};
-use crate::context::StatementContext;
+use crate::context::{StatementContext, TableUse};
 use crate::error_mapping::{QueryError, Staleness, depends_on_rows};
 use crate::expr::Routine;
 use crate::outcome::Outcome;
@@ -177,7 +177,9 @@ async fn attempt(
     }
     let scope = context.scope();
     let bound = call.statement.bind(&scope, call.parameters)?;
-    context.lock_tables(&bound.effects.locks).await?;
+    context
+        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), writes: true })
+        .await?;
     let (mut execution, mut requests) = context.execution();
     if is_autocommit {
         let micros = u64::try_from(scope.now.timestamp_micros()).unwrap_or_default();

@@ -60,7 +60,22 @@ impl CommitProtocol {
     }
 }
 
-/// The commit path that a transaction took.
+/// The commit path that a transaction took. The successor of [`CommitPath`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "`CommitPath` describes the variants that it has too")]
+pub enum CommitKind {
+    ReadOnly,
+    OneTablet,
+    OneEntry,
+    TwoPhase,
+    #[default]
+    Sequenced,
+    /// The logged votes of all participants committed the transaction.
+    Parallel,
+}
+
+/// The commit path that a transaction took. A parallel commit counts as a two-phase commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitPath {
     /// Nothing was written.

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::protocol::Protocol;
+
 /// The settings of concurrency control. All nodes should have the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -10,6 +12,9 @@ pub struct ConcurrencyOptions {
     pub isolation: Isolation,
     /// What a transaction does about a lock that another one holds.
     pub lock_policy: LockPolicy,
+    /// If set, it takes the place of the [`CommitProtocol`](crate::CommitProtocol) in other options,
+    /// which must be its conversion.
+    pub protocol: Option<Protocol>,
 }
 
 /// What SQL's isolation levels mean.
@@ -78,6 +83,8 @@ pub enum ConflictCause {
     ReadValidation,
     /// Its locks or votes were lost in a split, a change of leaders or a timeout.
     LostLocks,
+    /// A snapshot lacks a write that may have been acknowledged before, and could not be moved.
+    Uncertainty,
 }
 
 impl ConflictCause {
@@ -90,6 +97,7 @@ impl ConflictCause {
             Self::WriteConflict => "write_conflict",
             Self::ReadValidation => "read_validation",
             Self::LostLocks => "lost_locks",
+            Self::Uncertainty => "uncertainty",
         }
     }
 }

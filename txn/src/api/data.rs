@@ -7,6 +7,7 @@ use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
 use meridian_truetime::{Timestamp, TtInterval};
 use serde::{Deserialize, Serialize};
 
+use super::clocks::UncertaintyLimit;
 use super::commit::CommitProtocol;
 use super::error::Result;
 use super::lock_mode::{LockMode, LockSavepoint};
@@ -212,6 +213,8 @@ pub struct TxnLock {
     pub(crate) wait: Duration,
     /// If set, the transaction reads at this timestamp, and takes no locks.
     pub snapshot: Option<Timestamp>,
+    /// If set, a read of a snapshot fails if its rows have a later version up to this limit.
+    pub(crate) uncertainty: Option<UncertaintyLimit>,
 }
 
 /// The part of a locked read's response besides the rows: a timestamp at or above every commit that

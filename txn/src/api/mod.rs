@@ -4,6 +4,7 @@
 
 mod buffer;
 mod catalog;
+mod clocks;
 mod codec;
 mod columns;
 mod commit;
@@ -13,6 +14,7 @@ mod error;
 mod lock_mode;
 mod locks;
 mod procedures;
+mod protocol;
 mod row_locks;
 mod sessions;
 mod spill;
@@ -22,10 +24,12 @@ mod table_mode;
 pub use buffer::{Savepoint, WriteBuffer};
 pub(crate) use catalog::{CATALOG_VERSION, CatalogDependency};
 pub use catalog::{CatalogAccess, CatalogCheck, CatalogVersion};
+pub use clocks::ClockStamp;
+pub(crate) use clocks::UncertaintyLimit;
 pub(crate) use codec::{decode, encode};
 pub use columns::Columns;
 pub(crate) use commit::Committed;
-pub use commit::{CommitPath, CommitProtocol, CommitReport, Phases};
+pub use commit::{CommitKind, CommitPath, CommitProtocol, CommitReport, Phases};
 pub use concurrency::{ConcurrencyOptions, ConflictCause, Isolation, LockPolicy};
 pub use data::{
     Changes, LeasedRead, Mutation, OnePhaseTxn, ReadAt, ReadSet, Row, SOON, ScanRequest,
@@ -37,6 +41,7 @@ pub(crate) use error::{Result, not_executed};
 pub use lock_mode::{LockMode, LockSavepoint, RowLock};
 pub use locks::{Age, Lock, LockEpoch, Mode, TxnId, TxnMeta};
 pub use procedures::{Computed, Procedures};
+pub use protocol::{CommitMethod, ConcurrencyMethod, Mechanisms, Protocol, TimestampSource};
 pub(crate) use row_locks::{Found, forwarding_prefix};
 pub use row_locks::{LockedRow, RowLockRequest};
 pub use sessions::AdvisoryLock;

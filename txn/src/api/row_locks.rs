@@ -22,13 +22,15 @@ pub struct RowLockRequest {
     pub mode: LockMode,
     /// Whether [`LockedRow::Unchanged`] includes the row's value.
     pub returns_unchanged: bool,
+    /// Whether an uncertain version of a row that the snapshot has is an error, instead of a change.
+    pub(crate) is_repeatable: bool,
 }
 
 impl RowLockRequest {
     /// A request that returns all values.
     #[must_use]
     pub fn new(planned: (u64, u64), snapshot: Timestamp, mode: LockMode) -> Self {
-        Self { planned, snapshot, mode, returns_unchanged: true }
+        Self { planned, snapshot, mode, returns_unchanged: true, is_repeatable: false }
     }
 }
 

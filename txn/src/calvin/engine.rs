@@ -44,7 +44,7 @@ impl Reads for SnapshotReads {
         ReadAt::Unconfirmed
     }
 
-    async fn present(&self, node: &Node, _: CommitProtocol) -> Result<Timestamp> {
+    async fn snapshot(&self, node: &Node, _: CommitProtocol) -> Result<Timestamp> {
         snapshots::present(node).await
     }
 

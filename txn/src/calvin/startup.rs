@@ -109,6 +109,7 @@ pub(crate) async fn start(
     let engine = Engine {
         reads: Box::new(SnapshotReads(Arc::clone(&calvin))),
         concurrency: Box::new(Validation(Arc::clone(&calvin))),
+        optimistic: None,
         commits: Box::new(SequencedCommit(Arc::clone(&calvin))),
         catalog: Arc::new(FencedCatalog(Arc::clone(&calvin))),
         layout: Box::new(PartitionLayout(Arc::clone(&calvin))),

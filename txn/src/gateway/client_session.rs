@@ -1,15 +1,16 @@
 //! A client's session as concurrency control sees it: whether it is idle, which advisory locks it
-//! holds or awaits, and why its last transaction was aborted.
+//! holds or awaits, how uncertain its snapshot is, and why its last transaction was aborted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use meridian_storage::NodeId;
-use meridian_truetime::{Env, Moment, TrueTime};
+use meridian_truetime::{Env, Moment, Timestamp, TrueTime};
 
 use super::deadlock::registry::{Blockers, WaitRegistry};
 use super::deadlock::search::{Party, Resource};
-use crate::api::{AdvisoryLock, Age, ConflictCause, SessionId, TxnError, TxnId};
+use super::uncertain_reads::UncertainReads;
+use crate::api::{AdvisoryLock, Age, ConflictCause, SessionId, TxnError, TxnId, TxnMeta};
 use crate::sync::lock;
 
 /// The sessions of one gateway.
@@ -72,6 +73,10 @@ struct State {
     /// The nodes at which it waits for a table lock.
     queued_at: Vec<NodeId>,
     conflict: Option<ConflictCause>,
+    /// How many attempts have preceded `transaction`.
+    failures: u32,
+    uncertain_reads: Option<Arc<UncertainReads>>,
+    restart_at: Option<Timestamp>,
 }
 
 /// Marks a session as running a statement until it is dropped.
@@ -116,9 +121,43 @@ impl ClientSession {
         lock(&self.state).transaction
     }
 
-    pub(super) fn set_transaction(&self, txn: TxnId) {
+    pub(super) fn set_transaction(&self, TxnMeta { id, age }: TxnMeta) {
         let mut state = lock(&self.state);
-        (state.transaction, state.conflict) = (Some(txn), None);
+        state.failures = if age.first == id { 0 } else { state.failures.saturating_add(1) };
+        (state.transaction, state.conflict) = (Some(id), None);
+    }
+
+    pub(super) fn failures(&self) -> u32 {
+        lock(&self.state).failures
+    }
+
+    /// The uncertainty of the session's current snapshot.
+    #[must_use]
+    pub fn uncertain_reads(&self) -> Option<Arc<UncertainReads>> {
+        lock(&self.state).uncertain_reads.clone()
+    }
+
+    /// Replaces or ends [`Self::uncertain_reads`].
+    pub fn set_uncertain_reads(&self, reads: Option<Arc<UncertainReads>>) {
+        lock(&self.state).uncertain_reads = reads;
+    }
+
+    pub(super) fn request_restart(&self, reads: &Arc<UncertainReads>, at: Timestamp) {
+        let mut state = lock(&self.state);
+        state.uncertain_reads = Some(Arc::clone(reads));
+        state.restart_at = state.restart_at.max(Some(at));
+        state.conflict = Some(ConflictCause::Uncertainty);
+    }
+
+    /// The least timestamp of the next snapshot, if a read has met an uncertain version.
+    #[must_use]
+    pub fn restart_at(&self) -> Option<Timestamp> {
+        lock(&self.state).restart_at
+    }
+
+    /// Takes [`Self::restart_at`].
+    pub fn take_restart(&self) -> Option<Timestamp> {
+        lock(&self.state).restart_at.take()
     }
 
     /// Takes the cause of the latest transaction's conflict, if one is known.

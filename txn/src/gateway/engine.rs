@@ -20,8 +20,8 @@ use super::retry::Retry;
 use super::transaction::Transaction;
 use super::transaction::state::GrantedLocks;
 use crate::api::{
-    Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, LockSavepoint, Member, OwnWrites,
-    Procedures, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock,
+    Age, CatalogVersion, ClockStamp, CommitProtocol, Committed, LeasedRead, LockSavepoint, Member,
+    OwnWrites, Procedures, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock,
     WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
@@ -32,6 +32,8 @@ use crate::tablets::membership::{EngineSettings, Membership};
 pub(crate) struct Engine {
     pub(crate) reads: Box<dyn Reads>,
     pub(crate) concurrency: Box<dyn ConcurrencyControl>,
+    /// What a transaction can use instead of `concurrency`.
+    pub(crate) optimistic: Option<Box<dyn ConcurrencyControl>>,
     pub(crate) commits: Box<dyn AtomicCommit>,
     pub(crate) catalog: Arc<dyn CatalogVersions>,
     pub(crate) layout: Box<dyn Layout>,
@@ -63,7 +65,22 @@ pub(crate) trait Reads: Send + Sync {
     /// The kind of read with which a gateway refreshes its tablet map.
     fn map_read(&self, node: &Node) -> ReadAt;
 
-    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp>;
+    async fn snapshot(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp>;
+
+    fn now(&self, node: &Node, protocol: CommitProtocol) -> Timestamp {
+        protocol.present(node.clock().now())
+    }
+
+    /// A bound on the commits that were acknowledged before now, if a snapshot could lie below them.
+    fn uncertain_up_to(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn stamp(&self) -> ClockStamp {
+        ClockStamp::None
+    }
+
+    fn observe(&self, _stamp: ClockStamp) {}
 
     async fn check_leads(&self, node: &Node, tablet: TabletId, range: &KeyRange) -> Result<()>;
 
@@ -324,9 +341,7 @@ pub(crate) trait Relocation: Send + Sync {
     fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
 
     /// The engine settings that a joining node must share with this node.
-    fn settings(&self) -> EngineSettings {
-        EngineSettings::default()
-    }
+    fn settings(&self) -> EngineSettings;
 
     /// The groups that this node leads.
     fn led_groups(&self, node: &Node) -> Vec<Group>;

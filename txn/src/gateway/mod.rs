@@ -47,6 +47,7 @@ pub(crate) mod system_writes;
 pub(crate) mod table_locks;
 pub(crate) mod tablet_map;
 pub(crate) mod transaction;
+pub(crate) mod uncertain_reads;
 mod uncertainty;
 
 use std::fmt;

@@ -49,6 +49,13 @@ pub(super) enum Request {
         keys: Vec<Vec<u8>>,
         rows: RowLockRequest,
     },
+    /// Whether ranges are the same at `from` and at the snapshot of `lock`.
+    Refresh {
+        tablet: TabletId,
+        lock: TxnLock,
+        ranges: Vec<KeyRange>,
+        from: Timestamp,
+    },
     /// A probe of the deadlock detector.
     Waits(Vec<Party>),
     TableLock(Claim, Step),

@@ -19,9 +19,16 @@ pub(super) async fn serve(
     node.env().work(Work::Read(keys.len() as u64)).await;
     let point = |key: &Vec<u8>| KeyRange::point(key.clone());
     let unlocked = TxnLock { snapshot: Some(request.snapshot), ..lock };
-    let mut read = node.open_locked(tablet, unlocked, keys.iter().map(point).collect()).await?;
+    let skips_present = !request.is_repeatable && lock.mode != LockMode::NONE;
+    let first = TxnLock { uncertainty: lock.uncertainty.filter(|_| !skips_present), ..unlocked };
+    let mut read = node.open_locked(tablet, first, keys.iter().map(point).collect()).await?;
     let before = keys.iter().map(|key| read.row(key.clone())).collect::<Result<Vec<_>>>()?;
     let present: Vec<_> = before.iter().flatten().map(|row| point(&row.key)).collect();
+    if first != unlocked && present.len() < keys.len() {
+        // The lock finds the newest version of a present row, so only the absent ones are uncertain.
+        let absent = keys.iter().zip(&before).filter(|(_, row)| row.is_none());
+        node.open_locked(tablet, unlocked, absent.map(|(key, _)| point(key)).collect()).await?;
+    }
     if lock.mode != LockMode::NONE && !present.is_empty() {
         read = node.open_locked(tablet, TxnLock { needs_row: true, ..lock }, present).await?;
     }

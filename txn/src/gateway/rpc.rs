@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::deduplication::{Lookup, RequestId};
-use crate::api::{Result, TxnError, decode, encode, not_executed};
+use crate::api::{ClockStamp, Result, TxnError, decode, encode, not_executed};
 use crate::waits::Span;
 
 /// The timeout of one request. An allowance for clock uncertainty is added to it.
@@ -55,6 +55,7 @@ pub(crate) enum Effect {
 struct Message<R> {
     /// Identifies a request that must not take effect twice.
     id: Option<RequestId>,
+    stamp: ClockStamp,
     request: R,
 }
 
@@ -74,7 +75,8 @@ impl<R: Rpc> Service for RpcService<R> {
         let Some(node) = self.0.upgrade() else {
             return Err(ServiceError::new("the node has stopped"));
         };
-        let Message::<R> { id, request } = decode(&request).map_err(ServiceError::new)?;
+        let Message::<R> { id, stamp, request } = decode(&request).map_err(ServiceError::new)?;
+        node.observe(stamp);
         let tracker = node.track_request(from);
         node.env().work(Work::Request).await;
         let late = || ServiceError::new("not served in time");
@@ -90,7 +92,10 @@ impl<R: Rpc> Service for RpcService<R> {
         };
         let answer =
             node.uncertainty().timeout(HANDLER_TIMEOUT, tracker.track(request.serve(&node))).await;
-        let answer = postcard::to_extend(&tracker.served(), Vec::from(answer.map_err(|_| late())?));
+        let answer = postcard::to_extend(
+            &(tracker.served(), node.stamp()),
+            Vec::from(answer.map_err(|_| late())?),
+        );
         let answer = Bytes::from(answer.map_err(ServiceError::new)?);
         node.uncertainty().expect_transfer(answer.len());
         if let Some(respond) = respond {
@@ -108,11 +113,13 @@ pub(crate) fn answer<T: Serialize>(result: Result<T>) -> Bytes {
 
 /// Decodes a response. A remote node appends how long it waited while serving the request. Those
 /// times are recorded in `span`, for latency reports.
-fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result<T> {
+fn read_answer<T: DeserializeOwned>(node: &Node, answer: &[u8], span: Option<Span>) -> Result<T> {
     let (result, rest) =
         postcard::take_from_bytes(answer).map_err(|error| TxnError::Internal(error.to_string()))?;
     if let Some(span) = span {
-        span.answered(decode(rest)?);
+        let (served, stamp) = decode(rest)?;
+        span.answered(served);
+        node.observe(stamp);
     }
     result
 }
@@ -140,7 +147,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 ) -> Result<T> {
     let span = (peer != node.id()).then(Span::begin);
     let answer = send(node, peer, tablet, request, effect).await;
-    match answer.and_then(|answer| read_answer(&answer, span)) {
+    match answer.and_then(|answer| read_answer(node, &answer, span)) {
         Err(TxnError::Unknown { reason }) if effect == Effect::Repeatable => {
             Err(TxnError::Unavailable { tablet, reason })
         }
@@ -167,7 +174,7 @@ async fn send<R: Rpc>(
         return answer.map_err(late);
     }
     let id = (effect == Effect::Once).then(|| node.deduplicator.next_id());
-    let message = encode(&Message { id, request })?;
+    let message = encode(&Message { id, stamp: node.stamp(), request })?;
     node.uncertainty().expect_transfer(message.len());
     // The timeout below is extended if the clock uncertainty grows during the call. The transport's
     // deadline cannot be extended, so set it to the longest possible timeout.

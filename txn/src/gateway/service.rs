@@ -7,7 +7,7 @@ use meridian_truetime::{Timestamp, Work};
 
 use super::requests::{Request, Stale};
 use super::rpc::{Rpc, answer};
-use super::{Node, comparison, deadlock, row_lock_service, table_locks};
+use super::{Node, comparison, deadlock, row_lock_service, table_locks, uncertain_reads};
 use crate::api::{LeasedRead, ReadAt, Result, Row, ScanRequest, ScanResult, TabletRead, TxnError};
 
 /// The approximate size limit of a scan's response.
@@ -53,6 +53,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
         Request::LockRows { tablet, lock, keys, rows } => {
             answer(Box::pin(row_lock_service::serve(node, (tablet, lock), keys, rows)).await)
         }
+        Request::Refresh { tablet, lock, ranges, from } => answer(
+            Box::pin(uncertain_reads::is_unchanged(node, (tablet, lock), ranges, from)).await,
+        ),
         Request::Waits(parties) => answer(Ok(deadlock::report(node, parties))),
         Request::TableLock(claim, step) => {
             answer(Ok(Box::pin(table_locks::service::serve(node, &claim, step)).await))

@@ -8,6 +8,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::commit::one_entry::messages::Carried;
+use super::commit::parallel::messages::LoggedVote;
 use super::commit::two_phase::messages::{Decided, Prepared, Writes};
 use super::commit::two_phase::participant::Outcomes;
 use crate::api::{Mutation, Result, TxnId, WriteRequest};
@@ -84,6 +85,13 @@ pub(crate) enum Command {
     Recall { participant: TabletId, term: u64 },
     /// Like [`Command::Move`], but if a move is in progress, replace its target.
     Relocate { generation: Generation, preferred_leader: NodeId, target: Target },
+    /// A vote of a [parallel commit](super::commit::parallel), with its writes.
+    Vote(Prepared, LoggedVote),
+    /// Refuse any later vote of `txn` until `expires`, unless it has voted. Also deletes the refusals that
+    /// have expired before `now`.
+    BarVote { txn: TxnId, expires: Timestamp, now: Timestamp },
+    /// The outcome that the votes of a parallel commit imply.
+    Conclude(Decided),
 }
 
 /// Changes that are piggybacked on another entry, because no client waits for them.
@@ -166,6 +174,7 @@ impl Command {
                 mutations
             }
             Self::Prepare(Prepared { mutations, staged: None, alters: false, .. })
+            | Self::Vote(Prepared { mutations, .. }, _)
             | Self::Decide { mutations, prepared_part: None, .. }
             | Self::DecideForAll { mutations, .. } => mutations,
             _ => return true,

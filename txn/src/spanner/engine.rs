@@ -9,15 +9,17 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_replication::{ReplicaStatus, TabletDescriptor};
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 use meridian_truetime_macros::async_impl;
 
+use super::optimistic::ReadCheck;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::tablet::reads;
+use super::timestamp_policy::Policies;
 use super::{commit, leased_reads, reconcile, relock};
 use crate::api::{
-    Age, CommitProtocol, Committed, ConflictCause, LeasedRead, LockMode, LockSavepoint,
+    Age, ClockStamp, CommitProtocol, Committed, ConflictCause, LeasedRead, LockMode, LockSavepoint,
     OnePhaseTxn, OwnWrites, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError,
     TxnLock, WriteRequest,
 };
@@ -34,7 +36,7 @@ use crate::tablets::map::SYSTEM_TABLET;
 /// The most locks that `Maintenance::locks` lists for one node.
 const MAX_LOCKS: usize = 10_000;
 
-pub(super) struct TabletReads;
+pub(super) struct TabletReads(pub(super) Arc<Policies>);
 
 #[async_impl]
 impl Reads for TabletReads {
@@ -46,8 +48,27 @@ impl Reads for TabletReads {
         ReadAt::strong(node.clock().now())
     }
 
-    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp> {
-        Ok(protocol.present(node.clock().now()))
+    async fn snapshot(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp> {
+        if !mutants::is("read-skips-oracle") {
+            self.0.of(protocol).synchronize(node).await?;
+        }
+        Ok(self.now(node, protocol))
+    }
+
+    fn now(&self, _: &Node, protocol: CommitProtocol) -> Timestamp {
+        self.0.of(protocol).now()
+    }
+
+    fn uncertain_up_to(&self) -> Option<Timestamp> {
+        self.0.uncertain_up_to()
+    }
+
+    fn stamp(&self) -> ClockStamp {
+        self.0.other.stamp()
+    }
+
+    fn observe(&self, stamp: ClockStamp) {
+        self.0.other.observe(stamp);
     }
 
     async fn check_leads(&self, node: &Node, tablet: TabletId, range: &KeyRange) -> Result<()> {
@@ -75,7 +96,7 @@ impl Reads for TabletReads {
     ) -> Result<TabletRead> {
         let tablet = node.tablet(tablet)?;
         match lock.snapshot {
-            Some(at) => reads::snapshot(&tablet, ReadAt::Exact(at), &ranges, Some(lock.meta)).await,
+            Some(at) => reads::snapshot(&tablet, ReadAt::Exact(at), &ranges, Some(lock)).await,
             None => reads::locked(&tablet, lock, ranges).await,
         }
     }
@@ -204,7 +225,7 @@ impl AtomicCommit for TabletCommit {
             Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
         let deadline = Retry::new(node, RETRY_TIMEOUT).deadline;
         loop {
-            let request = Request::Write(request.clone(), Timestamp::MAX);
+            let request = Request::Write(request.clone(), Timestamp::MAX, ReadCheck::default());
             let written: Result<Committed, _> =
                 ask_leader(node, tablet, request, Effect::Once).await;
             match written {
@@ -219,7 +240,8 @@ impl AtomicCommit for TabletCommit {
         let txn =
             Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
         let tablet = request.tablet;
-        let request = Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX);
+        let request =
+            Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX, ReadCheck::default());
         let written: Committed =
             ask_leader(node, tablet, request, Effect::Once).await.map_err(without_cause)?;
         Ok(written.at)

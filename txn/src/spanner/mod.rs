@@ -20,6 +20,7 @@ mod layout;
 mod leader;
 mod leased_reads;
 pub(crate) mod locks;
+mod optimistic;
 mod ownership;
 mod reconcile;
 mod reconfiguration;
@@ -48,12 +49,14 @@ use self::relocation::TabletRelocation;
 use self::replicas::Replicas;
 use self::safe_time::publisher::{self, ClosedService, SafeTime};
 use self::tablet::{Tablet, stored_tablets};
+use self::timestamp_policy::Policies;
 use crate::api::Result;
 use crate::gateway::engine::Engine;
 use crate::gateway::startup::{self, NodeParts};
 use crate::gateway::{Node, rpc};
 use crate::tablets::autosplit::SplitOptions;
 use crate::tablets::map::system_tablet;
+use crate::tablets::membership::EngineSettings;
 
 /// The state of the engine on one node.
 pub(crate) struct Spanner {
@@ -61,6 +64,7 @@ pub(crate) struct Spanner {
     safe_time: SafeTime,
     catalog: Arc<LeaseHolder>,
     reconfigurations: Reconfigurations,
+    timestamps: Arc<Policies>,
 }
 
 impl Node {
@@ -94,22 +98,24 @@ pub(crate) async fn start(
     let first = parts.roster.configured().iter().take(voters).map(|member| member.id).collect();
     let system = parts.roster.membership().system.clone().unwrap_or_else(|| system_tablet(first));
     parts.roster.complete(|membership| membership.system = Some(system.clone()));
-    let retention = parts.retention;
+    let (retention, protocol) = (parts.retention, parts.concurrency.protocol.unwrap_or_default());
     let (events, occurred) = mpsc::unbounded_channel();
     let state = Spanner {
         replicas: Replicas::new(events),
         safe_time: SafeTime::default(),
         catalog: Arc::new(LeaseHolder::new(parts.id, parts.clock.now().latest)),
         reconfigurations: Reconfigurations::default(),
+        timestamps: Arc::new(Policies::new(protocol.fixed_timestamps(), &parts.env, &parts.clock)),
     };
     let engine = Engine {
-        reads: Box::new(TabletReads),
+        reads: Box::new(TabletReads(Arc::clone(&state.timestamps))),
         concurrency: Box::new(TwoPhaseLocking),
+        optimistic: Some(Box::new(optimistic::gateway::Optimistic(Arc::clone(&parts.clock)))),
         commits: Box::new(TabletCommit),
         catalog: Arc::clone(&state.catalog) as Arc<_>,
         layout: Box::new(TabletLayout),
         maintenance: Box::new(TabletMaintenance),
-        relocation: Box::new(TabletRelocation),
+        relocation: Box::new(TabletRelocation(EngineSettings::of(protocol))),
         state: Box::new(state),
     };
     let node = startup::assemble(parts, system.clone(), engine);

@@ -19,7 +19,7 @@ use super::commit::two_phase::coordinator::Effect;
 use super::commit::two_phase::messages::{Anchor, Decided, TxnStatus};
 use super::commit::two_phase::participant::Query;
 use super::commit::two_phase::resolve;
-use super::commit::{one_entry, rpc, staged};
+use super::commit::{one_entry, parallel, rpc, staged};
 use super::leader::Leader;
 use super::requests::Request;
 use super::tablet::handle::Tablet;
@@ -92,6 +92,10 @@ fn tick(node: &Arc<Node>, tablet: &Tablet, leader: &Arc<Leader>) {
             Query::Wound(txn, tablet) => {
                 rpc::send_detached(node, tablet, Request::Wound { tablet, txn });
             }
+            // Recovery would abort a parallel commit that only waits for a lock elsewhere.
+            Query::Status(txn, _)
+                if leader.locks.is_alive(txn, now, 2 * HEARTBEAT_INTERVAL)
+                    && parallel::recovery::is_collecting(leader, txn) => {}
             Query::Status(txn, anchor) => {
                 env.spawn(resolve_in_doubt(Arc::clone(node), tablet.clone(), txn, anchor));
             }

@@ -18,15 +18,20 @@ use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::tablets::balance::{Freedom, Group, Move};
 use crate::tablets::map::SYSTEM_TABLET;
+use crate::tablets::membership::EngineSettings;
 use crate::tablets::placement::Target;
 
 /// The maximum number of concurrent leadership transfers from a node that is shutting down.
 const AT_ONCE: usize = 128;
 
-pub(super) struct TabletRelocation;
+pub(super) struct TabletRelocation(pub(super) EngineSettings);
 
 #[async_impl]
 impl Relocation for TabletRelocation {
+    fn settings(&self) -> EngineSettings {
+        self.0.clone()
+    }
+
     fn led_groups(&self, node: &Node) -> Vec<Group> {
         let states = led_tablets(node).filter_map(|tablet| tablet.machine().state());
         let groups = states.filter(|state| !state.retired).map(|state| Group {

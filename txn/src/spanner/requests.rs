@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::catalog::HolderId;
 use super::command::{Absorb, Content, Unchanged, Versions};
 use super::commit::one_entry::messages::CommittedWrites;
+use super::commit::parallel::messages::VoteRequest;
 use super::commit::two_phase::coordinator::Contention;
 use super::commit::two_phase::messages::{Anchor, Ballot, Commit, Prepare};
+use super::optimistic::ReadCheck;
 use crate::api::{
     CommitProtocol, Leased, LockEpoch, LockSavepoint, Mutation, TxnId, TxnLock, WriteRequest,
 };
@@ -22,7 +24,7 @@ use crate::tablets::placement::Target;
 pub(crate) enum Request {
     /// Commit a single-tablet transaction. The second field is the highest commit timestamp that
     /// the leader may assign.
-    Write(WriteRequest, Timestamp),
+    Write(WriteRequest, Timestamp, ReadCheck),
     /// Stop granting read leases for a while. The leader responds at once, with the timestamp at
     /// which the last read lease ends.
     PauseReadLeases {
@@ -200,6 +202,22 @@ pub(crate) enum Request {
         keeps_reads: bool,
     },
     Catalog(CatalogRequest),
+    /// To the oracle: issue a timestamp.
+    Timestamp,
+    /// To each participant of a parallel commit: log a vote, and return it.
+    LogVote(VoteRequest),
+    /// To its coordinator: log the outcome that the votes imply, and notify the participants.
+    Conclude {
+        tablet: TabletId,
+        txn: TxnId,
+        commit: Option<Timestamp>,
+    },
+    /// To a participant, in recovery: return the logged vote, or log that there will be none.
+    QueryVote {
+        tablet: TabletId,
+        txn: TxnId,
+        expires: Timestamp,
+    },
 }
 
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.

@@ -10,11 +10,12 @@ use meridian_truetime::EnvironmentExt;
 use super::command::Command;
 use super::commit::two_phase::participant::Outcomes;
 use super::commit::two_phase::{decide, prepare, resolve};
-use super::commit::{one_entry, one_phase, read_only, staged};
+use super::commit::{one_entry, one_phase, parallel, read_only, staged};
 use super::leader::Leader;
 use super::relock;
 use super::requests::{CatalogRequest, Request};
 use super::tablet::{catalog, commands};
+use super::timestamp_policy::oracle;
 use crate::api::{Committed, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
@@ -42,9 +43,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
     // response took to arrive.
     let committed = |it| answer(Ok(Committed { answered: node.clock().now().middle(), ..it }));
     Ok(match request {
-        Request::Write(write, latest) => {
-            committed(one_phase::leader::commit(&node.tablet(write.tablet)?, write, latest).await?)
-        }
+        Request::Write(write, latest, reads) => committed(
+            one_phase::leader::commit(&node.tablet(write.tablet)?, write, latest, reads).await?,
+        ),
         Request::Prepare(request) => answer(prepare::start(node.this()?, request).await),
         Request::Commit(request) => committed(decide::start(node.this()?, request).await?),
         Request::Vote { tablet, txn, by, ballot } => {
@@ -68,7 +69,12 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             leader.coordinator.step(|it| it.on_contention(txn, contention, node.env().moment()));
             answer(Ok(()))
         }
-        Request::Cancel { tablet, txn } => answer(Ok(leader(node, tablet).await?.cancel(txn))),
+        Request::Cancel { tablet, txn } => {
+            let leader = leader(node, tablet).await?;
+            answer(Ok(
+                leader.cancel(txn) || Box::pin(parallel::recovery::cancel(&leader, txn)).await?
+            ))
+        }
         Request::Release { tablet, txn, held, at } => {
             answer(read_only::release(&*leader(node, tablet).await?, txn, held, at).await)
         }
@@ -105,6 +111,14 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             leader(node, tablet).await?.locks.unlock(txn, &savepoints, keeps_reads);
             answer(Ok(()))
         }
+        Request::Timestamp => answer(oracle::issue(&*leader(node, SYSTEM_TABLET).await?).await),
+        Request::LogVote(request) => answer(parallel::vote::start(node, request).await),
+        Request::Conclude { tablet, txn, commit } => {
+            answer(parallel::decision::conclude(node.tablet(tablet)?, txn, commit).await)
+        }
+        Request::QueryVote { tablet, txn, expires } => answer(
+            parallel::recovery::query_vote(&*leader(node, tablet).await?, txn, expires).await,
+        ),
         Request::Catalog(request) => Box::pin(serve_catalog(node, request)).await?,
         other => Box::pin(serve_administration(node, other)).await?,
     })

@@ -12,7 +12,7 @@ use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, WriteBatch};
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Member, Result, TxnError, decode, encode};
+use crate::api::{Member, Protocol, Result, TimestampSource, TxnError, decode, encode};
 
 /// The key of the metadata record in which a node stores its copy of the membership.
 const RECORD: &[u8] = b"membership";
@@ -72,6 +72,15 @@ pub struct EngineSettings {
     pub(crate) description: String,
     /// The number of partitions into which Calvin divides the rows. Each node stores one partition.
     pub(crate) partitions: usize,
+}
+
+impl EngineSettings {
+    /// The settings of the Spanner engine under a protocol.
+    #[must_use]
+    pub fn of(protocol: Protocol) -> Self {
+        let named = |it: TimestampSource| Self { description: it.name().to_owned(), partitions: 1 };
+        protocol.fixed_timestamps().map(named).unwrap_or_default()
+    }
 }
 
 impl Default for EngineSettings {

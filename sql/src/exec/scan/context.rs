@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_sql_catalog::TableInfo;
 use meridian_truetime::Timestamp;
-use meridian_txn::{OwnWrites, ReadAt, Readers, Reading, RowLock, Wait};
+use meridian_txn::{OwnWrites, ReadAt, Readers, Reading, RowLock, UncertainReads, Wait};
 
 use crate::tablets::Transaction;
 
@@ -140,6 +140,7 @@ pub(crate) struct ScanContext {
     reading: OnceLock<Reading>,
     fences: PassedFences,
     pub(super) reserves: Reserves,
+    pub(super) uncertain: Option<Arc<UncertainReads>>,
 }
 
 /// The tables that are [reserved](Transaction::reserve) before they are scanned.
@@ -167,9 +168,10 @@ impl ScanContext {
         readers: Arc<Readers>,
         fences: PassedFences,
         reserves: Reserves,
+        uncertain: Option<Arc<UncertainReads>>,
     ) -> Self {
         let reading = reads.at().map(|at| readers.read_at(at).into()).unwrap_or_default();
-        Self { reads, high_water, readers, reading, fences, reserves }
+        Self { reads, high_water, readers, reading, fences, reserves, uncertain }
     }
 
     pub(crate) fn reads(&self) -> &Reads {

@@ -39,7 +39,9 @@ use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{self, whole_table};
 use meridian_storage::{KeyRange, Order, TabletId};
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::{Columns, LockMode, ReadAt, TabletDescriptor, TxnError, Wait};
+use meridian_txn::{
+    Columns, LockMode, Locking, ReadAt, TabletDescriptor, TxnError, TxnLock, UncertainReads, Wait,
+};
 
 use super::access_path::{Path, Paths, Ways};
 use super::context::{Reads, Reserves, ScanContext, Under};
@@ -427,7 +429,15 @@ impl Opening {
             let mut opened: Vec<Batches> = Vec::new();
             let mut attempts = 0;
             while let Some(part) = waiting.pop_front() {
-                let read = match open_in(&self.scan, &part, self.tablets.as_ref(), &reads).await {
+                let read = match open_in(
+                    &self.scan,
+                    &part,
+                    self.tablets.as_ref(),
+                    &reads,
+                    self.statement.uncertain.as_ref(),
+                )
+                .await
+                {
                     Ok(read) => read,
                     Err(ReadError::Txn(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }))
                         if attempts < ATTEMPTS =>
@@ -492,6 +502,7 @@ async fn open_in(
     part: &Part,
     tablets: &dyn Tablets,
     reads: &Reads,
+    uncertain: Option<&Arc<UncertainReads>>,
 ) -> std::result::Result<FragmentRead, ReadError> {
     let mut fragment = Fragment {
         table: Arc::clone(&scan.table),
@@ -505,6 +516,9 @@ async fn open_in(
     };
     let tablet = part.tablet.id;
     let Under { txn, modes, wait, own } = match reads {
+        Reads::At(ReadAt::Exact(at)) => {
+            return read_snapshot(tablets, (tablet, fragment), *at, None, uncertain).await;
+        }
         Reads::At(at) => {
             fragment.access = Access::At(*at);
             return tablets.fragment(tablet, fragment).await;
@@ -517,11 +531,10 @@ async fn open_in(
             // The nearest replica of a global table may have a read lease.
             let txn = txn.in_cluster().filter(|_| !part.tablet.placement.is_global());
             let request = txn.and_then(|txn| txn.request_snapshot(tablet, *at));
-            fragment.access = request
-                .as_ref()
-                .map_or(Access::At(ReadAt::Exact(*at)), |it| Access::Locked(it.lock()));
             let own = Own::over(&mut fragment, own, tablets.env()).await?;
-            return match (tablets.fragment(tablet, fragment).await, txn.zip(request)) {
+            let lock = request.as_ref().map(Locking::lock);
+            let read = read_snapshot(tablets, (tablet, fragment), *at, lock, uncertain).await;
+            return match (read, txn.zip(request)) {
                 (Err(ReadError::Txn(error)), Some((txn, _))) => Err(txn.read_error(error).into()),
                 (read, _) => laid(own, read?),
             };
@@ -544,6 +557,22 @@ async fn open_in(
         error => error,
     })?;
     laid(own, read)
+}
+
+/// Reads at a given timestamp. `lock` names the reading transaction, if that holds locks.
+async fn read_snapshot(
+    tablets: &dyn Tablets,
+    (tablet, mut fragment): (TabletId, Fragment),
+    at: Timestamp,
+    lock: Option<TxnLock>,
+    uncertain: Option<&Arc<UncertainReads>>,
+) -> std::result::Result<FragmentRead, ReadError> {
+    let lock = uncertain.map(|it| it.request(at, &fragment.ranges, lock)).or(lock);
+    fragment.access = lock.map_or(Access::At(ReadAt::Exact(at)), Access::Locked);
+    match (tablets.fragment(tablet, fragment).await, uncertain) {
+        (Err(ReadError::Txn(error)), Some(uncertain)) => Err(uncertain.read_error(error).into()),
+        (read, _) => read,
+    }
 }
 
 /// What was read, with the transaction's own changes.

@@ -96,11 +96,12 @@ impl Request {
     pub(super) async fn ask(&self, node: &Node, to: NodeId) -> Answer {
         let span = Span::begin();
         let latest = HEADER + Uncertainty::MAX_ALLOWANCE;
-        let call = node.transport().call(to, SERVICE, encode(self)?, latest);
+        let call = node.transport().call(to, SERVICE, encode(&(self, node.stamp()))?, latest);
         let answer = node.uncertainty().timeout(HEADER, call).await;
         let answer = answer.map_err(|_| self.lost(TIMED_OUT))?;
-        let (answer, served) = decode(&answer.map_err(|error| self.lost(error))?)?;
+        let (answer, served, stamp) = decode(&answer.map_err(|error| self.lost(error))?)?;
         span.answered(served);
+        node.observe(stamp);
         answer
     }
 
@@ -135,10 +136,11 @@ pub(super) fn serve(
     request: Bytes,
 ) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
     Box::pin(async move {
-        let request: Request = decode(&request).map_err(ServiceError::new)?;
+        let (request, stamp): (Request, _) = decode(&request).map_err(ServiceError::new)?;
         let node = node.upgrade().ok_or_else(|| ServiceError::new("the node is stopping"))?;
+        node.observe(stamp);
         let tracker = node.track_request(from);
         let answer = tracker.track(request.answer(&node)).await;
-        encode(&(answer, tracker.served())).map_err(ServiceError::new)
+        encode(&(answer, tracker.served(), node.stamp())).map_err(ServiceError::new)
     })
 }

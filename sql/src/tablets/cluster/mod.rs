@@ -33,9 +33,9 @@ use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_truetime_macros::async_impl;
 use meridian_txn::waits::Span;
 use meridian_txn::{
-    Age, CatalogVersion, CommitProtocol, LeasedRead, LockEpoch, LostGroup, Node, PlacementChange,
-    ReadAt, ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor,
-    TabletRead, TxnError,
+    Age, CatalogVersion, ClockStamp, CommitProtocol, LeasedRead, LockEpoch, LostGroup, Node,
+    PlacementChange, ReadAt, ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult,
+    TabletDescriptor, TabletRead, TxnError, TxnLock,
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +117,11 @@ impl ClusterTablets {
                 return Ok(read.map_err(ReadError::from));
             }
         }
-        let request = match fragment.encode().map(|fragment| Request { tablet, fragment }) {
+        let request = match fragment.encode().map(|fragment| Request {
+            tablet,
+            fragment,
+            stamp: self.node.stamp(),
+        }) {
             Ok(request) => request,
             Err(error) => return Ok(Err(error.into())),
         };
@@ -130,13 +134,14 @@ impl ClusterTablets {
         uncertainty.expect_transfer(request.len());
         outgoing.send(request).await.map_err(|e| failed(&e))?;
         let header = uncertainty.timeout(HEADER, incoming.next()).await;
-        let (header, served) = match header {
+        let (header, served, stamp) = match header {
             Err(_) => return Err(lost("its leader did not answer in time")),
             Ok(None) => return Err(lost("its leader ended the stream")),
             Ok(Some(Err(error))) => return Err(failed(&error)),
-            Ok(Some(Ok(header))) => decode::<(Header, _)>(&header)?,
+            Ok(Some(Ok(header))) => decode::<(Header, _, _)>(&header)?,
         };
         span.answered(served);
+        self.node.observe(stamp);
         match header {
             Ok(opened) => {
                 let batches = receive(outgoing, incoming, fragment, noting());
@@ -152,6 +157,7 @@ impl ClusterTablets {
 struct Request {
     tablet: TabletId,
     fragment: Vec<u8>,
+    stamp: ClockStamp,
 }
 
 /// How a fragment was opened.
@@ -401,6 +407,14 @@ impl ClusterTablets {
         Box::pin(async move {
             if let Access::At(at) = fragment.access
                 && let Some((read, _)) = self.read_leased(tablet, &fragment, at).await
+            {
+                return Ok(read);
+            }
+            // A snapshot is not uncertain if a replica with a read lease has no later write.
+            if let Access::Locked(TxnLock { snapshot: Some(min), .. }) = fragment.access
+                && let Some((read, _)) =
+                    self.read_leased(tablet, &fragment, ReadAt::Strong { min, began: min }).await
+                && read.at == min
             {
                 return Ok(read);
             }
@@ -665,6 +679,7 @@ impl FragmentService {
             tablet: request.tablet,
             reason: "the node is stopping".to_owned(),
         })?;
+        node.observe(request.stamp);
         open(&node, request.tablet, fragment).await?
     }
 
@@ -686,7 +701,8 @@ impl FragmentService {
                 Ok((opened, batches)) => (Ok(opened), Some(batches)),
                 Err(error) => (Err(error), None),
             };
-            let message = encode(&(header, tracker.served())).map_err(ServiceError::new)?;
+            let stamp = self.node.upgrade().map(|node| node.stamp()).unwrap_or_default();
+            let message = encode(&(header, tracker.served(), stamp)).map_err(ServiceError::new)?;
             // This fails only when the gateway is gone.
             if outgoing.send(message).await.is_err() {
                 return Ok(());

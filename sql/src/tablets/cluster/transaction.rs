@@ -64,12 +64,15 @@ impl ClusterTransaction {
         let mut locking = self.inner.request_locks(tablet, mode, wait)?;
         locking.cover(ranges.iter().cloned());
         if self.inner.read_ranges().is_some() {
-            // A sequenced transaction reads a snapshot, and waits for no lock.
+            // The transaction reads a snapshot, and waits for no lock.
             let (read, found) =
                 attempt(Access::Locked(locking.lock())).await.map_err(|error| match error {
                     ReadError::Txn(error) => ReadError::Txn(self.inner.read_error(error)),
                     error => error,
                 })?;
+            if self.inner.is_optimistic() {
+                self.inner.visited(tablet, read.visit.node, read.visit.round_trips);
+            }
             self.inner.granted(&locking, read.at, read.hold)?;
             return Ok((read, found));
         }
@@ -240,9 +243,10 @@ impl Transaction for ClusterTransaction {
             keyed::Request::for_update(tablet, planned, key.clone(), access)
                 .at_leader(&self.tablets.node)
         };
+        let noted = self.inner.read_ranges();
         let (read, row) =
             self.under_lock(tablet, std::slice::from_ref(key), mode.into(), wait, read).await?;
-        if let Some(noted) = self.inner.read_ranges() {
+        if let Some(noted) = noted {
             noted.add([key.clone()]);
         }
         Ok(row.map(|row| (read.at, row.0)))

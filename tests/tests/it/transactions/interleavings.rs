@@ -13,7 +13,7 @@
 //! | `2* SQL` | the session repeats a statement until `wait`, and it never fails |
 //! | `wait`, `sleep 5`, `crash 3` | wait for all sessions; for 5 s; kill node 3 |
 //! | `only calvin` | the protocols of the case |
-//! | `option postgres`, `option wound_wait` | the isolation levels and the lock policy; both imply `only commit_wait` |
+//! | `option postgres`, `option wound_wait` | the isolation levels and the lock policy; without `only`, both imply `only commit_wait` |
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::select;
 use futures::{FutureExt, StreamExt};
 use meridian_tests::virtual_cluster::start_with_concurrency;
-use meridian_txn::{CommitProtocol, ConcurrencyOptions, Isolation, LockPolicy};
+use meridian_txn::{ConcurrencyOptions, Isolation, LockPolicy, Protocol};
 use tokio::sync::Mutex;
 
 use super::*;
@@ -55,17 +55,24 @@ async fn check(
         .then(|| format!("{line}: got {found} after {took} ms"))
 }
 
-async fn run_case(world: World, case: &str, protocol: CommitProtocol) -> Vec<String> {
+async fn run_case(world: World, case: &str, protocol: Protocol) -> Vec<String> {
     let env: Env = world.node(u64::MAX);
     let mut options = ConcurrencyOptions::default();
+    options.protocol = Some(protocol);
     if case.contains("option postgres") {
         options.isolation = Isolation::Postgres;
     }
     if case.contains("option wound_wait") {
         options.lock_policy = LockPolicy::WoundWait;
     }
-    let cluster =
-        start_with_concurrency(world, "us-eu-3", Duration::from_millis(4), protocol, options).await;
+    let cluster = start_with_concurrency(
+        world,
+        "us-eu-3",
+        Duration::from_millis(4),
+        protocol.into(),
+        options,
+    )
+    .await;
     let (mut sessions, mut wrong) = (BTreeMap::new(), Vec::new());
     let (stops, mut running) = (AtomicBool::new(false), futures::stream::FuturesUnordered::new());
     for line in case.lines().filter(|it| !it.starts_with(['#', 'o'])).chain(["wait"]) {
@@ -93,7 +100,8 @@ async fn run_case(world: World, case: &str, protocol: CommitProtocol) -> Vec<Str
                 let run = async move {
                     let mut client = client.lock().await;
                     loop {
-                        let result = check(&mut client, env, rest, !protocol.has_leaders()).await;
+                        let result =
+                            check(&mut client, env, rest, protocol == Protocol::Calvin).await;
                         if mode != "*" || result.is_some() || stops.load(Ordering::Relaxed) {
                             return result;
                         }
@@ -131,7 +139,7 @@ fn run_file(name: &str) {
             .unwrap_or("commit_wait calvin")
             .split(' ')
         {
-            let run = |world| run_case(world, case, CommitProtocol::named(protocol).unwrap());
+            let run = |world| run_case(world, case, Protocol::named(protocol).unwrap());
             for line in World::run_virtual(1, CostModel::default(), run) {
                 report += &format!("\n{} ({protocol})\n  {line}", case.lines().next().unwrap());
             }
@@ -183,8 +191,13 @@ fn table_lock_modes_conflict_as_in_postgresql() {
         }
     }
     let case = lines.join("\n");
-    let run = |world| run_case(world, &case, CommitProtocol::CommitWait);
+    let run = |world| run_case(world, &case, Protocol::CommitWait);
     assert_eq!(World::run_virtual(1, CostModel::default(), run), [""; 0]);
+}
+
+#[test]
+fn each_mechanism_keeps_its_rules() {
+    run_file("mechanisms");
 }
 
 #[test]
@@ -224,6 +237,6 @@ fn a_large_schema_change_does_not_deadlock_with_an_older_one() {
 1: COMMIT",
         "x".repeat(300_000)
     );
-    let run = |world| run_case(world, &case, CommitProtocol::CommitWait);
+    let run = |world| run_case(world, &case, Protocol::CommitWait);
     assert_eq!(World::run_virtual(1, CostModel::default(), run), [""; 0]);
 }

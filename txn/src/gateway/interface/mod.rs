@@ -4,4 +4,5 @@
 mod cluster;
 mod reads;
 mod tablets;
+mod timestamps;
 mod transactions;

@@ -6,8 +6,7 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 
 use crate::api::{
-    CommitProtocol, LeasedRead, ReadAt, Result, Row, SOON, ScanRequest, ScanResult, TabletRead,
-    TxnError, TxnLock,
+    LeasedRead, ReadAt, Result, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnError, TxnLock,
 };
 use crate::gateway::requests::{Request, Stale};
 use crate::gateway::routing::{self, ask_leader};
@@ -36,16 +35,6 @@ impl Node {
         at: ReadAt,
     ) -> Result<(Timestamp, Vec<Option<Row>>)> {
         ask_leader(self, tablet, Request::Get { tablet, keys, at }, Effect::Repeatable).await
-    }
-
-    /// A timestamp for a strong read. A read at this timestamp sees every commit that was
-    /// acknowledged before the call. `CommitProtocol::TwoPhase` has no commit wait, so it
-    /// guarantees this only if the nodes' clocks agree.
-    ///
-    /// # Errors
-    /// When the engine has to ask other nodes, and cannot reach them.
-    pub async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp> {
-        self.engine.reads.present(self, protocol).await
     }
 
     /// Fails unless this node leads the tablet, the tablet covers `range`, and no leadership

@@ -3,7 +3,10 @@
 use meridian_truetime::Timestamp;
 
 use super::{Transaction, restore};
-use crate::api::{CommitPath, CommitReport, Committed, ConflictCause, OwnWrites, Result, TxnError};
+use crate::api::{
+    CommitKind, CommitPath, CommitReport, Committed, ConcurrencyMethod, ConflictCause, OwnWrites,
+    Result, TxnError,
+};
 use crate::gateway::abandonment;
 use crate::sync::lock;
 
@@ -39,6 +42,12 @@ impl Transaction {
     /// with two-phase commit.
     #[must_use]
     pub fn commit_path(&self) -> CommitPath {
+        self.commit_kind().into()
+    }
+
+    /// As [`Self::commit_path`], but tells parallel commit from two-phase commit.
+    #[must_use]
+    pub fn commit_kind(&self) -> CommitKind {
         self.state().path
     }
 
@@ -58,6 +67,9 @@ impl Transaction {
 }
 
 async fn commit_writes(txn: &Transaction) -> Result<Committed> {
+    if txn.state().mechanisms.concurrency == ConcurrencyMethod::Optimistic {
+        Box::pin(txn.end_optimistic_reads()).await.inspect_err(|_| txn.roll_back())?;
+    }
     let (writes, size, is_restorable) = {
         let mut state = txn.state();
         let size = state.writes.size();

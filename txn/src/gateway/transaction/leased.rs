@@ -25,7 +25,7 @@ impl Transaction {
         // one read lease. Its age then guarantees that it eventually finishes.
         let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
-        (!may_starve && state.restorable.is_none() && ranges < MAX_RANGES)
+        (!may_starve && !self.is_optimistic() && state.restorable.is_none() && ranges < MAX_RANGES)
             .then_some(ReadAt::Strong { min: state.after, began: now })
     }
 

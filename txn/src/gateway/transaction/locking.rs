@@ -46,6 +46,7 @@ impl Locking {
             held: txn.held.get(*tablet),
             wait: self.until.map_or(UNLIMITED_WAIT, |until| until.since(self.now())),
             snapshot: self.snapshot,
+            uncertainty: None,
         }
     }
 
@@ -94,6 +95,7 @@ impl Transaction {
         if !self.active.is_open() {
             return Err(TxnError::Conflict);
         }
+        self.state().read.marks_rows |= mode.row.is_some();
         Ok(self.enlist(tablet, mode, wait))
     }
 
@@ -202,7 +204,6 @@ impl Transaction {
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its earlier locks in that tablet.
     pub fn granted(&self, locking: &Locking, at: Timestamp, hold: Option<LockEpoch>) -> Result<()> {
-        let hold = hold.ok_or_else(|| TxnError::Internal("a read without locks".to_owned()))?;
         let Locking { request, mode, savepoint, .. } = locking;
         self.answered(request.tablet, request.began);
         let mut state = self.state();
@@ -210,6 +211,7 @@ impl Transaction {
         if locking.snapshot.is_some() {
             return Ok(());
         }
+        let hold = hold.ok_or_else(|| TxnError::Internal("a read without locks".to_owned()))?;
         let ranges = locking.ranges.clone().filter(|it| !it.is_empty());
         if let Some((restorable, ranges)) = state.restorable.as_mut().zip(ranges) {
             restorable.protection.get_or_insert_with(|| self.node.readers().read_at(at));

@@ -1,4 +1,4 @@
-//! Read-write transactions at their gateway. Reads take locks (except under Calvin), and writes are
+//! Read-write transactions at their gateway. Reads take locks or are validated, and writes are
 //! buffered until the commit (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1).
 //!
 //! While a transaction runs, its gateway sends heartbeats to the tablets in which the transaction
@@ -18,6 +18,7 @@ mod catalog;
 mod commit;
 mod leased;
 pub(crate) mod locking;
+mod mechanisms;
 mod reads;
 mod restore;
 mod row_locks;
@@ -25,6 +26,7 @@ pub(crate) mod state;
 pub(super) mod validation;
 mod visits;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use meridian_storage::KeyRange;
@@ -52,11 +54,11 @@ pub struct Transaction {
     pub(crate) node: Arc<Node>,
     pub(crate) meta: TxnMeta,
     pub(crate) protocol: CommitProtocol,
-    /// The clock time at which this attempt of the transaction began. [`CommitProtocol::present`]
-    /// picks it from the clock's uncertainty interval.
+    /// When this attempt of the transaction began, by its source of timestamps.
     pub(crate) began: Timestamp,
     /// When this attempt began, by the node's monotonic timer.
     pub(crate) begun: Moment,
+    is_optimistic: AtomicBool,
     state: Mutex<State>,
     pub(crate) held: Arc<LockEpochs>,
     active: Arc<Active>,
@@ -80,7 +82,7 @@ impl Transaction {
 
     /// Makes this the current transaction of a session.
     pub fn belongs_to(&self, session: &Arc<ClientSession>) {
-        self.active.session.get_or_init(|| Arc::clone(session)).set_transaction(self.id());
+        self.active.session.get_or_init(|| Arc::clone(session)).set_transaction(self.meta);
     }
 
     /// The transaction's priority in conflicts, which a retry should reuse.
@@ -247,7 +249,12 @@ impl Transaction {
 
     /// The concurrency control of this transaction.
     pub(super) fn concurrency(&self) -> &dyn ConcurrencyControl {
-        &*self.node.engine.concurrency
+        let engine = &self.node.engine;
+        engine
+            .optimistic
+            .as_deref()
+            .filter(|_| self.is_optimistic())
+            .unwrap_or(&*engine.concurrency)
     }
 }
 
@@ -278,9 +285,10 @@ pub(super) fn begin(
     Transaction {
         node: Arc::clone(node),
         meta,
-        protocol,
-        began: protocol.present(node.clock().now()),
+        protocol: node.protocol_in_force(protocol),
+        began: node.now(protocol),
         begun: node.env().moment(),
+        is_optimistic: AtomicBool::default(),
         state: Mutex::new(state),
         held: Arc::clone(&active.held),
         active,

@@ -46,6 +46,7 @@ impl Transaction {
         mode: LockMode,
         wait: Wait,
     ) -> Result<Vec<Option<Row>>> {
+        self.limit_read_set().await?;
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
         let own = self.own_writes();
         if let Some(read) = self.read_ranges() {
@@ -152,6 +153,8 @@ async fn read_range(
 ) -> Result<BTreeMap<Vec<u8>, Row>> {
     if limit > 0 {
         txn.reads([range.clone()]);
+    } else {
+        txn.use_locks().await?;
     }
     let mut rows: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
     let mut rest = range.clone();

@@ -21,7 +21,9 @@ impl Transaction {
     /// Declares that the transaction need not be serializable. It then restores lost locks, and
     /// [`Self::unlock_since`] releases locks entirely. Call this before the first read.
     pub fn relax_isolation(&self) {
-        self.state().restorable.get_or_insert_default();
+        if !self.is_optimistic() {
+            self.state().restorable.get_or_insert_default();
+        }
     }
 
     /// From now on, a loss of locks fails the transaction. Call this before relying on a lock for
@@ -86,6 +88,7 @@ impl Transaction {
             fences: own.fences.clone(),
             catalog: own.catalog.clone(),
             wait: own.wait,
+            mechanisms: own.mechanisms,
             restorable: Some(Restorable { locks, losses: 1, ..Restorable::default() }),
             ..State::default()
         };

@@ -7,7 +7,8 @@ use super::locking::ask_until_granted;
 use super::reads::MAX_REROUTES;
 use super::state::Wait;
 use crate::api::{
-    ConflictCause, Found, LockedRow, Result, RowLockRequest, TxnError, forwarding_prefix,
+    ConflictCause, Found, LockMode, LockedRow, Result, RowLockRequest, TxnError, TxnLock,
+    forwarding_prefix,
 };
 use crate::gateway::requests::Request;
 use crate::gateway::tablet_map::tablet_of;
@@ -30,6 +31,7 @@ impl Transaction {
         request: RowLockRequest,
         wait: Wait,
     ) -> Result<Vec<LockedRow>> {
+        self.limit_read_set().await?;
         let mut locked = Vec::with_capacity(keys.len());
         while locked.len() < keys.len() {
             for (mut row, mut moves) in
@@ -83,28 +85,49 @@ impl Transaction {
     async fn lock_first(
         &self,
         keys: &[Vec<u8>],
-        rows: RowLockRequest,
+        mut rows: RowLockRequest,
         wait: Wait,
     ) -> Result<Vec<Found>> {
+        let uncertain = self.active.session.get().and_then(|it| it.uncertain_reads());
+        let uncertainty = uncertain.as_ref().map(|it| it.limit);
+        rows.is_repeatable = uncertain.as_ref().is_some_and(|it| it.is_repeatable);
         for _ in 0..MAX_REROUTES {
             let first = tablet_of(&self.node, &keys[0]).await?;
             let keys = &keys[..keys.iter().take_while(|key| first.range.contains(key)).count()];
             let (tablet, mut locking) = (first.id, self.request_locks(first.id, rows.mode, wait)?);
-            let request = |lock| Request::LockRows { tablet, lock, keys: keys.to_vec(), rows };
+            let validated = self.read_ranges().filter(|_| rows.mode != LockMode::NONE);
+            let point = |key: &Vec<u8>| KeyRange::point(key.clone());
+            uncertain.iter().for_each(|it| it.record(keys.iter().map(point)));
+            let request = |lock| Request::LockRows {
+                tablet,
+                lock: TxnLock { uncertainty, ..lock },
+                keys: keys.to_vec(),
+                rows,
+            };
             match ask_until_granted::<Vec<Found>, _, _>(self, &locking, request).await {
-                Ok(((_, None, _), found)) => return Ok(found),
                 Ok(((at, epoch, _), found)) => {
                     let present = keys
                         .iter()
                         .zip(&found)
-                        .filter(|(_, it)| !matches!(it.0, LockedRow::Absent | LockedRow::Deleted));
-                    locking.cover(present.map(|(key, _)| KeyRange::point(key.clone())));
-                    return self.granted(&locking, at, epoch).map(|()| found);
+                        .filter(|(_, it)| !matches!(it.0, LockedRow::Absent | LockedRow::Deleted))
+                        .map(|(key, _)| point(key));
+                    if let Some(validated) = validated {
+                        validated.of_columns(rows.mode.reads).add(present);
+                    } else if epoch.is_some() {
+                        locking.cover(present);
+                        self.granted(&locking, at, epoch)?;
+                    }
+                    return Ok(found);
                 }
                 Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => {
                     self.node.refresh_directory().await?;
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    return Err(match &uncertain {
+                        Some(reads) => reads.read_error(error),
+                        None => error,
+                    });
+                }
             }
         }
         Err(TxnError::Conflict)

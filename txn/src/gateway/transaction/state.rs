@@ -9,8 +9,8 @@ use meridian_truetime::{Env, Moment, Timestamp};
 use tokio::sync::{oneshot, watch};
 
 use crate::api::{
-    CatalogDependency, Columns, CommitPath, CommitReport, Leased, LockMode, LockSavepoint,
-    WriteBuffer,
+    CatalogDependency, Columns, CommitKind, CommitReport, Leased, LockMode, LockSavepoint,
+    Mechanisms, WriteBuffer,
 };
 use crate::sync::lock;
 use crate::tablets::protected_timestamps::Reading;
@@ -51,7 +51,8 @@ pub(crate) struct State {
     /// id of the tablet's table.
     pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
-    /// Calvin only: the snapshot and the read set, which the commit validates.
+    pub(crate) mechanisms: Mechanisms,
+    /// Without locks: the snapshot and the read set, which the commit validates.
     pub(crate) read: OptimisticReads,
     /// The reads of global tables that took no locks. Each relies on a read lease, a period in
     /// which the tablet is not written.
@@ -70,7 +71,7 @@ pub(crate) struct State {
     /// The request statistics since the last call of `Transaction::take_visits`.
     pub(crate) visits: Visits,
     pub(crate) report: CommitReport,
-    pub(crate) path: CommitPath,
+    pub(crate) path: CommitKind,
 }
 
 /// The locks of one request.
@@ -132,7 +133,7 @@ impl ReadRanges {
     }
 }
 
-/// The state of a Calvin transaction, which reads a snapshot without locks.
+/// The state of a transaction that reads a snapshot without locks.
 #[derive(Debug, Default)]
 pub(crate) struct OptimisticReads {
     /// The total wait for reads of tablets that this node does not store, and when the last such
@@ -144,6 +145,8 @@ pub(crate) struct OptimisticReads {
     /// again because the first run's reads have changed. The snapshot `at` must then not move.
     pub(crate) is_reexecution: bool,
     pub(crate) ranges: ReadRanges,
+    /// Whether a statement has asked for a row lock.
+    pub(super) marks_rows: bool,
     /// The new schema version of each table that the transaction alters.
     pub(crate) raised: BTreeMap<u64, u64>,
     /// If the whole transaction is one stored procedure call: that call, encoded.

@@ -1,9 +1,9 @@
-//! The read set of a Calvin transaction, which takes no locks.
+//! The read set of a transaction that takes no locks.
 //!
-//! Such a transaction reads one snapshot and records the ranges that it has read. At the commit,
-//! Calvin checks that those ranges have not changed. If they have, the transaction normally aborts.
-//! A transaction that consists of one stored procedure call can be *re-executed* instead: Calvin
-//! runs the call again at the transaction's position in the global order.
+//! Such a transaction reads one snapshot and records the ranges that it has read. The commit checks
+//! that those ranges have not changed. If they have, the transaction normally aborts. A transaction
+//! that consists of one stored procedure call can be *re-executed* instead: Calvin runs the call
+//! again at the transaction's position in the global order.
 
 use std::sync::Arc;
 

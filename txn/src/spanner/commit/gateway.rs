@@ -15,9 +15,10 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 use super::rpc::release_locks;
 use super::staged::gateway::TabletWrites;
 use super::two_phase::messages::Part;
-use super::{one_entry, one_phase, read_only, staged, two_phase};
-use crate::api::{CatalogAccess, CommitPath, Committed, Mode, OwnWrites, Result, TxnError};
-use crate::gateway::Node;
+use super::{one_entry, one_phase, parallel, read_only, staged, two_phase};
+use crate::api::{
+    CatalogAccess, CommitKind, Committed, ConflictCause, Mode, OwnWrites, Result, TxnError,
+};
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
@@ -27,6 +28,8 @@ use crate::spanner::catalog::commit::secure_catalog;
 use crate::spanner::catalog::extension::commit_in_windows;
 use crate::spanner::catalog::holder::Pin;
 use crate::spanner::leased_reads;
+use crate::spanner::optimistic::ReadCheck;
+use crate::spanner::optimistic::gateway::divide_reads;
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -40,16 +43,26 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         // would make the commit fail.
         let _ = txn.node.refresh_directory().await;
     }
-    let mut participants = BTreeSet::new();
+    let (mut participants, mut is_validated) = (BTreeSet::new(), false);
+    let policies = &txn.node.spanner().timestamps;
     let attempt = async {
         let mut writes = staged::gateway::divide_and_stage(txn, writes).await?;
         if must_lock_first(txn, &writes) {
             Box::pin(lock_writes(txn, &writes)).await?;
         }
+        let reads = divide_reads(txn).await?;
+        is_validated = !reads.is_empty();
+        for tablet in reads.keys() {
+            writes.entry(*tablet).or_default();
+        }
+        if !(writes.is_empty() && txn.held.requested().is_empty() && txn.state().leased.is_empty())
+        {
+            txn.commit_after(policies.of(txn.protocol).synchronize(&txn.node).await?);
+        }
         let (max_timestamp, pin) = secure_leases(txn, &mut writes).await?;
         txn.state().report.participants = writes.len();
         participants.extend(writes.keys().copied());
-        run_path(txn, parts(txn, writes), max_timestamp, pin).await
+        run_path(txn, parts(txn, writes, reads), max_timestamp, pin).await
     };
     let outcome = attempt.await;
     match &outcome {
@@ -65,8 +78,24 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         // A tablet was split or merged during the transaction. Report a conflict, so that the
         // client retries.
         Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+        // Optimistic commits deadlock only if each writes what the next has read or written.
+        Err(error)
+            if is_validated
+                && matches!(ConflictCause::of(&error), Some(ConflictCause::Deadlock(_))) =>
+        {
+            Err(ConflictCause::WriteConflict.into_error())
+        }
+        Ok(committed) if changes_catalog(txn) => {
+            // A snapshot does not check whether its catalog is uncertain.
+            policies.await_everywhere(committed.at).await;
+            Ok(committed)
+        }
         outcome => outcome,
     }
+}
+
+fn changes_catalog(txn: &Transaction) -> bool {
+    txn.catalog_dependency().is_some_and(|it| it.1 != CatalogAccess::Read)
 }
 
 /// Whether a commit takes its write locks in a round of their own. A prepare request waits for them
@@ -78,7 +107,7 @@ fn must_lock_first(txn: &Transaction, writes: &BTreeMap<TabletId, TabletWrites>)
     };
     // A schema change takes its locks in an order of its own.
     is_wanted
-        && txn.catalog_dependency().is_none_or(|it| it.1 == CatalogAccess::Read)
+        && !changes_catalog(txn)
         && (writes.len() > 1 || txn.held.granted().keys().any(|it| !writes.contains_key(it)))
 }
 
@@ -95,14 +124,15 @@ async fn lock_writes(txn: &Transaction, writes: &BTreeMap<TabletId, TabletWrites
     try_join_all(requests).await.map(drop)
 }
 
-/// Chooses the commit path. [`CommitPath::OneEntry`] only allows the participants to skip their
+/// Chooses the commit path. [`CommitKind::OneEntry`] only allows the participants to skip their
 /// prepare entries. Each may still log one, as in ordinary two-phase commit.
-pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
+pub(super) fn choose_path(txn: &Transaction, parts: &[Part]) -> CommitKind {
     match parts {
-        _ if parts.iter().all(|part| part.first_key().is_none()) => CommitPath::ReadOnly,
-        [part] if !part.large => CommitPath::OneTablet,
-        _ if one_entry::gateway::is_eligible(node, parts) => CommitPath::OneEntry,
-        _ => CommitPath::TwoPhase,
+        _ if parts.iter().all(|part| part.first_key().is_none()) => CommitKind::ReadOnly,
+        [part] if !part.large => CommitKind::OneTablet,
+        _ if parallel::gateway::is_eligible(txn, parts) => CommitKind::Parallel,
+        _ if one_entry::gateway::is_eligible(&txn.node, parts) => CommitKind::OneEntry,
+        _ => CommitKind::TwoPhase,
     }
 }
 
@@ -114,14 +144,17 @@ async fn run_path<'t>(
     max_timestamp: Timestamp,
     pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
-    let path = choose_path(&txn.node, &parts);
+    let path = choose_path(txn, &parts);
     // A one-entry commit can still fall back to two-phase commit. Record `TwoPhase` as the path
     // taken until the coordinator confirms that its own log entry was enough.
-    txn.state().path = if path == CommitPath::OneEntry { CommitPath::TwoPhase } else { path };
+    txn.state().path = if path == CommitKind::OneEntry { CommitKind::TwoPhase } else { path };
     match path {
-        CommitPath::ReadOnly => read_only::commit(txn, max_timestamp).await,
-        CommitPath::OneTablet => {
+        CommitKind::ReadOnly => read_only::commit(txn, max_timestamp).await,
+        CommitKind::OneTablet => {
             one_phase::gateway::commit(txn, parts.remove(0), max_timestamp, pin).await
+        }
+        CommitKind::Parallel => {
+            Box::pin(parallel::gateway::commit(txn, parts, max_timestamp, pin)).await
         }
         _ => {
             let staged_in: Vec<_> =
@@ -152,9 +185,8 @@ async fn secure_leases<'t>(
         |(inline, staged): &TabletWrites| alters || !inline.is_empty() || staged.is_some();
     let written = writes.iter().filter(|(_, it)| is_written(it)).map(|(tablet, _)| *tablet);
     leased_reads::await_expiry(txn, written.collect()).await?;
-    let changes_catalog = txn.catalog_dependency().is_some_and(|it| it.1 != CatalogAccess::Read);
     let is_large = writes.values().any(|(_, staged)| staged.is_some());
-    let max_timestamp = leased_reads::secure(txn, is_large || changes_catalog).await?;
+    let max_timestamp = leased_reads::secure(txn, is_large || changes_catalog(txn)).await?;
     let pin = Box::pin(secure_catalog(txn, writes)).await?;
     for tablet in txn.held.granted().into_keys() {
         writes.entry(tablet).or_default();
@@ -164,7 +196,11 @@ async fn secure_leases<'t>(
 
 /// Builds each participant's `Part`: its writes, and the lock epoch and schema versions that it
 /// must check. The lock epoch is a token that changes if the transaction loses its locks there.
-fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Part> {
+fn parts(
+    txn: &Transaction,
+    writes: BTreeMap<TabletId, TabletWrites>,
+    mut reads: BTreeMap<TabletId, ReadCheck>,
+) -> Vec<Part> {
     let (epochs, state) = (txn.held.granted(), txn.state());
     let large = writes.values().any(|(_, staged)| staged.is_some());
     let part = |(tablet, (mutations, staged))| {
@@ -175,7 +211,8 @@ fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Par
         let (alters, held) = (!fences.is_empty(), epochs.get(&tablet).copied());
         let planned = state.schema.iter().filter(|_| tablet != SYSTEM_TABLET);
         let schema = planned.map(|(table, version)| (*table, *version)).chain(fences).collect();
-        Part { tablet, txn: txn.meta, held, schema, mutations, staged, alters, large }
+        let reads = reads.remove(&tablet).unwrap_or_default();
+        Part { tablet, txn: txn.meta, held, schema, mutations, staged, alters, large, reads }
     };
     writes.into_iter().map(part).collect()
 }

@@ -5,6 +5,7 @@
 //! | [`read_only`] | the transaction wrote nothing | its locks are checked without a log entry |
 //! | [`one_phase`] | it used one tablet | one log entry is atomic, so there are no votes |
 //! | [`one_entry`] | it wrote little, in tablets with the same replicas | if one node leads them, participants need not log their votes |
+//! | [`parallel`] | it wrote in several tablets, and asks for this path | the client need not wait for the decision |
 //! | [`two_phase`] | otherwise | the general case |
 //!
 //! Writes that are too large for one log entry are first sent in chunks ([`staged`]), and always
@@ -15,6 +16,7 @@
 pub(super) mod gateway;
 pub(super) mod one_entry;
 pub(super) mod one_phase;
+pub(super) mod parallel;
 pub(super) mod read_only;
 pub(super) mod rpc;
 pub(crate) mod staged;

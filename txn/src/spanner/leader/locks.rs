@@ -390,6 +390,11 @@ impl Locks {
         }
     }
 
+    /// Whether a transaction has sent a request or a heartbeat within `timeout`.
+    pub(crate) fn is_alive(&self, txn: TxnId, now: Moment, timeout: Duration) -> bool {
+        lock(&self.state).holders.get(&txn).is_some_and(|it| now.since(it.at) <= timeout)
+    }
+
     /// Releases the locks of transactions that have sent no heartbeat for `timeout`, unless they
     /// are committing.
     pub(crate) fn release_silent(&self, now: Moment, timeout: Duration) {

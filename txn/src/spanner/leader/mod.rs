@@ -49,6 +49,8 @@ use super::commit::two_phase::log;
 use super::commit::two_phase::messages::Part;
 use super::commit::two_phase::participant::{InDoubt, Outcomes, Participant};
 use super::locks::{Claim, WaitPolicy};
+use super::optimistic::ReadCheck;
+use super::optimistic::leader::lock_and_validate;
 use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
 use crate::api::{Columns, LockEpoch, LockMode, LockPolicy, Mutation, Result, TxnId, TxnMeta};
@@ -67,6 +69,8 @@ pub(crate) struct Leader {
     pub(crate) deliveries: Deliveries,
     /// Used only in the system tablet, by [`super::tablet::catalog`].
     pub(crate) catalog_leases: Mutex<CatalogLeases>,
+    /// Used only in the system tablet, by the [oracle](super::timestamp_policy::oracle).
+    pub(crate) last_issued: Mutex<Timestamp>,
     participant: Mutex<Participant>,
     admission: Admission,
 }
@@ -101,6 +105,7 @@ impl Leader {
             deliveries: Deliveries::default(),
             catalog_leases: CatalogLeases { grants: Grants::inherited(prior_max), writer: None }
                 .into(),
+            last_issued: prior_max.into(),
             participant: Mutex::default(),
             admission: Admission::default(),
         }
@@ -161,6 +166,27 @@ impl Leader {
         Ok(claims)
     }
 
+    /// Acquires the locks that a commit needs in this tablet, and validates the reads that had none.
+    pub(crate) async fn lock_for_commit(
+        &self,
+        (txn, mut held): (TxnMeta, Option<LockEpoch>),
+        writes @ (_, mutations): (&[(u64, u64)], &[Mutation]),
+        reads: &ReadCheck,
+        policy: WaitPolicy,
+    ) -> Result<LockEpoch> {
+        if !reads.is_empty() {
+            held =
+                Some(Box::pin(lock_and_validate(self, (txn, held), writes, reads, policy)).await?);
+        }
+        self.acquire(txn, held, self.write_claims(txn, mutations)?, policy).await
+    }
+
+    /// [`Self::lock_for_commit`] for a participant.
+    pub(crate) async fn lock_part(&self, part: &Part) -> Result<LockEpoch> {
+        let Part { txn, held, schema, mutations, reads, .. } = part;
+        self.lock_for_commit((*txn, *held), (schema, mutations), reads, WaitPolicy::Wait).await
+    }
+
     /// Acquires a transaction's write locks for two-phase commit. Under wound-wait, reports a wait to
     /// `coordinator`, which prevents deadlocks between commits.
     pub(crate) async fn lock_writes(
@@ -168,8 +194,7 @@ impl Leader {
         part: &Part,
         coordinator: TabletId,
     ) -> Result<LockEpoch> {
-        let wanted = self.write_claims(part.txn, &part.mutations)?;
-        let request = self.acquire(part.txn, part.held, wanted, WaitPolicy::Wait);
+        let request = self.lock_part(part);
         if self.context.lock_policy == LockPolicy::Wait {
             return request.await;
         }

@@ -13,7 +13,7 @@ use super::machine::TabletMachine;
 use crate::api::{CommitProtocol, LockPolicy, Result, TxnError};
 use crate::gateway::deadlock::registry::WaitRegistry;
 use crate::gateway::{Node, rpc};
-use crate::spanner::timestamp_policy;
+use crate::spanner::timestamp_policy::Policies;
 use crate::tablets::autosplit::load::Meter;
 use crate::waits::{self, Span};
 
@@ -25,6 +25,7 @@ pub(crate) struct TabletContext {
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
     pub(crate) uncertainty: Arc<Uncertainty>,
+    pub(crate) policies: Arc<Policies>,
     pub(crate) lock_policy: LockPolicy,
     pub(crate) waits: Arc<WaitRegistry>,
     pub(crate) data: DataStore,
@@ -46,6 +47,7 @@ impl TabletContext {
             env: Arc::clone(node.env()),
             clock: Arc::clone(node.clock()),
             uncertainty: Arc::clone(node.uncertainty()),
+            policies: Arc::clone(&node.spanner().timestamps),
             lock_policy: node.concurrency().lock_policy,
             waits: Arc::clone(&node.waits),
             data: node.storage.data.clone(),
@@ -83,7 +85,7 @@ impl TabletContext {
 
     /// Waits until a commit at this timestamp may become visible.
     pub(crate) async fn commit_wait(&self, at: Timestamp, protocol: CommitProtocol) {
-        timestamp_policy::wait(protocol, at, &self.env, &*self.clock).await;
+        self.policies.of(protocol).wait(at).await;
     }
 
     /// Runs `work` in a separate task, so that it finishes even if the request is canceled. Use it

@@ -10,6 +10,7 @@ pub(super) mod machine;
 pub(super) mod reads;
 pub(super) mod state;
 pub(super) mod takeover;
+mod uncertain_versions;
 
 pub(crate) use handle::Tablet;
 pub(crate) use machine::TabletMachine;

@@ -22,6 +22,7 @@ use meridian_truetime::{EnvironmentExt, MAX_EPSILON, Timestamp, mutants, wait_un
 
 use super::context::TabletContext;
 use super::handle::Tablet;
+use super::uncertain_versions;
 use crate::api::{
     LeasedRead, ReadAt, Result, SOON, TabletRead, TxnError, TxnId, TxnLock, TxnMeta, hull,
 };
@@ -83,12 +84,12 @@ pub(crate) async fn locked(
 }
 
 /// Opens a view of `ranges` at the leader, without locks (Spanner, sections 4.1.3 and 4.2.2).
-/// `reader` is the reading transaction, if it holds locks.
+/// `request` names the reading transaction if that holds locks, and the limit of the uncertainty.
 pub(crate) async fn snapshot(
     tablet: &Tablet,
     wanted: ReadAt,
     ranges: &[KeyRange],
-    reader: Option<TxnMeta>,
+    request: Option<TxnLock>,
 ) -> Result<TabletRead> {
     let range = &hull(ranges);
     let (context, leader) = (&tablet.context, tablet.leader().await?);
@@ -108,7 +109,9 @@ pub(crate) async fn snapshot(
     // Check that the leader lease covers the present and the read timestamp. If so, no later leader
     // has written yet, and none will write at or below that timestamp.
     leader.term.reserve(at.max(promised)).await?;
-    await_safe_time(&leader, ranges, at, reader).await?;
+    let limit = request.and_then(|it| uncertain_versions::limit(context, it.uncertainty?, at));
+    let uncertain = uncertain_versions::in_doubt(&leader, ranges, limit);
+    await_safe_time(&leader, ranges, (at, uncertain), request.map(|it| it.meta)).await?;
     let snapshot = leader.view(ranges)?;
     context.env.reach(failpoints::READS).await;
     // Check again, because part of the range may have been split off meanwhile. The new tablet
@@ -121,6 +124,9 @@ pub(crate) async fn snapshot(
         checked => checked?,
     }
     context.machine.check_dropped(at)?;
+    if let Some(limit) = limit {
+        uncertain_versions::check(&leader, &snapshot, ranges, at, limit)?;
+    }
     Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
 }
 
@@ -128,16 +134,31 @@ fn pending_writers(leader: &Leader, ranges: &[KeyRange], at: Timestamp) -> BTree
     ranges.iter().flat_map(|range| leader.pending_writers(range, at)).collect()
 }
 
-/// Waits until every write to `ranges` that may commit at or below `at` is visible or aborted.
+/// The pending writers, and the transactions among `others` that still hide writes to `ranges`.
+fn blockers(
+    leader: &Leader,
+    ranges: &[KeyRange],
+    at: Timestamp,
+    others: &BTreeSet<TxnId>,
+) -> BTreeSet<TxnId> {
+    let mut writers = pending_writers(leader, ranges, at);
+    if !others.is_empty() {
+        writers.extend(others & &pending_writers(leader, ranges, Timestamp::MAX));
+    }
+    writers
+}
+
+/// Waits until every write to `ranges` that may commit at or below `at`, or belongs to one of `others`,
+/// is visible or aborted.
 async fn await_safe_time(
     leader: &Arc<Leader>,
     ranges: &[KeyRange],
-    at: Timestamp,
+    (at, others): (Timestamp, BTreeSet<TxnId>),
     reader: Option<TxnMeta>,
 ) -> Result<()> {
     let is_safe = |allocator: &TabletTimestamps| {
         !leader.timestamps.has_unlisted(allocator, at)
-            && pending_writers(leader, ranges, at).is_empty()
+            && blockers(leader, ranges, at, &others).is_empty()
     };
     if is_safe(&leader.timestamps.allocator()) {
         return Ok(());
@@ -145,9 +166,9 @@ async fn await_safe_time(
     let safe = pin!(leader.timestamps.wait_until(is_safe));
     let Some(TxnMeta { id, age }) = reader else { return safe.await };
     let TabletContext { id: tablet, env, waits, .. } = &*leader.context;
-    let (leader, ranges) = (Arc::clone(leader), ranges.to_vec());
+    let (leader, ranges, others) = (Arc::clone(leader), ranges.to_vec(), others.clone());
     let writers = move || {
-        Blockers::holders(pending_writers(&leader, &ranges, at).into_iter().map(Party::Txn))
+        Blockers::holders(blockers(&leader, &ranges, at, &others).into_iter().map(Party::Txn))
     };
     let waiting =
         waits.register((Party::Txn(id), age), Resource::Commit(*tablet), env.moment(), writers);
@@ -181,12 +202,18 @@ async fn choose_read_timestamp(
         // the high-water mark ensures that for future writes. Writes to `ranges` that are already in
         // progress may commit at or below `began`, so the read waits for them.
         ReadAt::Strong { min, began } => {
-            let writers = {
+            let mut writers = {
                 let _allocator = promise(began);
                 pending_writers(leader, ranges, began)
             };
+            writers.extend(uncertain_versions::in_doubt(
+                leader,
+                ranges,
+                leader.context.policies.uncertain_up_to(),
+            ));
             if !writers.is_empty() {
-                let are_done = || writers.is_disjoint(&pending_writers(leader, ranges, began));
+                let are_done =
+                    || writers.is_disjoint(&pending_writers(leader, ranges, Timestamp::MAX));
                 leader.timestamps.wait_until(|_| are_done()).await?;
             }
             min
@@ -229,7 +256,10 @@ pub(crate) fn leased(
     let last_write = context.machine.check_view(&snapshot, range, until)?;
     let (at, needed) = match at {
         ReadAt::Exact(at) => (at, at),
-        ReadAt::Strong { min, began } => (last_write.max(min), last_write.max(min).max(began)),
+        ReadAt::Strong { min, began } => {
+            let acknowledged = context.policies.uncertain_up_to().unwrap_or_default();
+            (last_write.max(min), last_write.max(min).max(began).max(acknowledged))
+        }
         ReadAt::Unconfirmed => (last_write, last_write.max(context.clock.now().latest)),
     };
     if needed > until && !mutants::is("read-lease-expired") {

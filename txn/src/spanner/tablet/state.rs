@@ -218,6 +218,20 @@ pub(crate) fn prepared_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(prepared_records(tablet), txn)
 }
 
+/// The name of the record that accompanies the prepare record of a parallel commit.
+pub(crate) fn vote_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
+    txn_record([&records(tablet), b"vote/".as_slice()].concat(), txn)
+}
+
+/// The name prefix of the records of the parallel commits in which a tablet will never vote.
+pub(crate) fn refusal_records(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"refusal/".as_slice()].concat()
+}
+
+pub(crate) fn refusal_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
+    txn_record(refusal_records(tablet), txn)
+}
+
 /// The name prefix of the records with a tablet's decisions as a two-phase commit coordinator.
 pub(crate) fn outcome_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"outcome/".as_slice()].concat()

@@ -29,7 +29,7 @@ pub(crate) async fn commit<'t>(
     max_timestamp: Timestamp,
     mut pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
-    let Part { tablet, schema, mutations, .. } = part;
+    let Part { tablet, schema, mutations, reads, .. } = part;
     let (after, wait) = {
         let mut state = txn.state();
         state.commit_sent_to = Some(tablet);
@@ -45,8 +45,12 @@ pub(crate) async fn commit<'t>(
         let waited = locking.waited();
         let max_timestamp =
             pin.as_ref().map_or(max_timestamp, |pin| pin.until().min(max_timestamp));
-        let outcome =
-            request_commit(txn, tablet, Request::Write(request.clone(), max_timestamp)).await;
+        let outcome = request_commit(
+            txn,
+            tablet,
+            Request::Write(request.clone(), max_timestamp, reads.clone()),
+        )
+        .await;
         if let Some(pin) = pin.take() {
             pin.end(&outcome);
         }

@@ -15,9 +15,9 @@ use crate::spanner::leader::Leader;
 use crate::spanner::leader::locks::wait_policy;
 use crate::spanner::leader::term::{Proposal, check_entry_size};
 use crate::spanner::locks::Claim;
+use crate::spanner::optimistic::ReadCheck;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::handle::Tablet;
-use crate::spanner::timestamp_policy;
 use crate::waits::{Cause, Span};
 
 /// Commits a transaction at or below `max_timestamp`, and returns when it is visible.
@@ -25,10 +25,11 @@ pub(crate) async fn commit(
     tablet: &Tablet,
     request: WriteRequest,
     max_timestamp: Timestamp,
+    reads: ReadCheck,
 ) -> Result<Committed> {
     tablet.context.env.work(Work::Write(request.mutations.len() as u64)).await;
     check_entry_size(request.size())?;
-    tablet.context.run_detached(lock_and_write(tablet.clone(), request, max_timestamp)).await
+    tablet.context.run_detached(lock_and_write(tablet.clone(), request, max_timestamp, reads)).await
 }
 
 /// Takes the locks for a later [`commit`] of these mutations.
@@ -49,6 +50,7 @@ async fn lock_and_write(
     tablet: Tablet,
     request: WriteRequest,
     max_timestamp: Timestamp,
+    reads: ReadCheck,
 ) -> Result<Committed> {
     let env = &tablet.context.env;
     let arrived = env.moment();
@@ -60,9 +62,16 @@ async fn lock_and_write(
     let keys = request.reads.keys.iter().map(|(key, _)| KeyRange::point(key.clone()));
     let shared =
         keys.chain(request.reads.ranges.iter().cloned()).map(|it| Claim::new(it, Mode::Shared));
-    let exclusive = leader.write_claims(meta, &request.mutations)?;
-    let admitted = env.moment();
-    let acquire = leader.acquire(meta, held, shared.chain(exclusive).collect(), wait_policy(wait));
+    let (shared, admitted) = (shared.collect::<Vec<_>>(), env.moment());
+    let acquire = async {
+        let (mut held, policy) = (held, wait_policy(wait));
+        if !shared.is_empty() {
+            held = Some(leader.acquire(meta, held, shared, policy).await?);
+        }
+        leader
+            .lock_for_commit((meta, held), (&request.schema, &request.mutations), &reads, policy)
+            .await
+    };
     let outcome = match leader.locks.with_timeout(wait, acquire).await {
         // The transaction keeps the locks that it was granted so far. The gateway will either
         // repeat the request or release them.
@@ -100,7 +109,7 @@ async fn write(
     // Choose the commit timestamp, by the "Start" rule of Spanner's section 4.1.2.
     let in_order = leader.term.log_order.lock().await;
     let now = clock.now();
-    let lowest = timestamp_policy::lowest(protocol, now).max(request.after.next());
+    let lowest = leader.context.policies.of(protocol).now().max(request.after.next());
     let at = leader.timestamps.assign(lowest, txn, writes);
     let propose = async {
         if at > max_timestamp {

@@ -19,11 +19,11 @@ use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
 use crate::spanner::commit::one_entry::messages::Carried;
+use crate::spanner::commit::parallel;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::split_latch::SharedLatch;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::handle::Tablet;
-use crate::spanner::timestamp_policy;
 use crate::waits::{self, Cause, Served, Span};
 
 /// How many commit timestamps a coordinator tries before it aborts. The gateway guarantees the
@@ -77,6 +77,7 @@ async fn coordinate(
 ) -> Result<Committed> {
     let (env, txn) = (node.env(), request.part.txn.id);
     let (arrival, began) = (node.clock().now(), env.moment());
+    let present = tablet.context.policies.of(request.protocol).now();
     let leader = &tablet.leader().await?;
     // An earlier leader may have decided the same request. If so, return its decision.
     if let Some(decided) = logged_decision(leader, txn).await? {
@@ -85,7 +86,7 @@ async fn coordinate(
     }
     let phases = Phases { replicate: env.moment().since(began), ..Phases::default() };
     let votes = leader.coordinator.begin(&request, env.moment())?;
-    let mut attempt = Attempt { node, leader, arrival, phases, announce: Some(announce) };
+    let mut attempt = Attempt { node, leader, arrival, present, phases, announce: Some(announce) };
     let outcome = attempt.run(request, votes).await;
     if !leader.participant().is_in_doubt(txn) {
         leader.locks.release(txn);
@@ -103,6 +104,8 @@ struct Attempt<'a> {
     leader: &'a Leader,
     /// `TT.now()` when the request arrived.
     arrival: TtInterval,
+    /// The timestamp policy's time at that moment.
+    present: Timestamp,
     phases: Phases,
     announce: Option<oneshot::Sender<Decision>>,
 }
@@ -230,8 +233,7 @@ impl<'a> Attempt<'a> {
     ) -> Result<(Timestamp, tokio::sync::MutexGuard<'a, ()>)> {
         let Leader { context, term, timestamps, .. } = self.leader;
         let (txn, mut window) = (request.part.txn.id, request.window);
-        let present = timestamp_policy::lowest(request.protocol, self.arrival);
-        let mut lowest = present.max(request.after.next()).max(agreed.min);
+        let mut lowest = self.present.max(request.after.next()).max(agreed.min);
         for _ in 0..MAX_CATALOG_ATTEMPTS {
             let in_order = term.log_order.lock().await;
             let at = timestamps.assign(lowest, txn, request.part.writes());
@@ -280,7 +282,7 @@ fn decision_entry(request: Commit, at: Timestamp, carried: Vec<Carried>) -> (Dec
 }
 
 /// The error that the gateway gets for an abort. Transient causes become a conflict, so the client retries.
-fn abort_reason(error: TxnError) -> TxnError {
+pub(crate) fn abort_reason(error: TxnError) -> TxnError {
     match error {
         TxnError::DuplicateKey { .. }
         | TxnError::SchemaChanged { .. }
@@ -295,8 +297,9 @@ fn abort_reason(error: TxnError) -> TxnError {
 /// may acknowledge it to a client.
 async fn logged_decision(leader: &Leader, txn: TxnId) -> Result<Option<Decided>> {
     let decided = log::decision(leader.context.id, txn, &leader.context.data.snapshot()?)?;
-    if let Some(at) = decided.as_ref().and_then(|it| it.commit) {
-        leader.timestamps.await_visible(at).await?;
+    if let Some(Decided { commit: Some(at), protocol, .. }) = decided {
+        leader.context.commit_wait(at, protocol).await;
+        leader.timestamps.wait_until(|allocator| !allocator.must_wait(at)).await?;
     }
     Ok(decided)
 }
@@ -312,6 +315,7 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     if mutants::is("outcome-forgotten") {
         return Ok(TxnStatus::Aborted);
     }
+    Box::pin(parallel::recovery::recover(leader, txn)).await?;
     if let Some(decided) = logged_decision(leader, txn).await? {
         return Ok(decided.commit.map_or(TxnStatus::Aborted, TxnStatus::Committed));
     }
@@ -324,11 +328,8 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     let abort = Decided { txn, anchor, commit: None, participants, protocol, expires };
     let entry = Command::Decide { decided: abort.clone(), schema, mutations, prepared_part: None };
     match leader.term.replicate(&entry).await {
-        // A concurrent commit has reached the log first, and may still be in commit wait.
-        Ok(at) => {
-            leader.timestamps.await_visible(at).await?;
-            Ok(TxnStatus::Committed(at))
-        }
+        // A concurrent decision or vote has reached the log first, so the caller must ask again.
+        Ok(_) | Err(TxnError::Locked) => Ok(TxnStatus::Pending),
         // The abort is logged: applying an abort record returns `Conflict`.
         Err(TxnError::Conflict) => {
             env.note(failpoints::ABORTED);

@@ -34,7 +34,6 @@ use crate::failpoints;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::unlogged_outcomes::UnloggedOutcome;
 use crate::spanner::tablet::context::TabletContext;
-use crate::spanner::timestamp_policy;
 
 /// How long an outcome waits to be piggybacked before the leader logs it in a separate entry.
 const LINGER: Duration = Duration::from_millis(10);
@@ -53,7 +52,7 @@ pub(super) async fn release(
         return false;
     }
     leader.context.env.reach(failpoints::OUTCOME_RECEIVED).await;
-    if timestamp_policy::participants_wait(protocol) {
+    if leader.context.policies.of(protocol).participants_wait() {
         leader.context.commit_wait(at, protocol).await;
     }
     leader.timestamps.allocator().record_commit(at);

@@ -9,7 +9,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::coordinator::RETENTION;
 use super::messages::{Anchor, Commit, Part, Prepare, TxnStatus};
-use crate::api::{CommitPath, Committed, LockMode, Result, TxnError};
+use crate::api::{CommitKind, Committed, LockMode, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::retry::MAX_BACKOFF;
@@ -24,23 +24,28 @@ use crate::tablets::map::SYSTEM_TABLET;
 /// How long after the gateway sends a commit request the coordinator may still decide to commit.
 const EXPIRY: Duration = Duration::from_secs(10);
 
+/// The deadline of a commit that begins now.
+pub(crate) fn expiry(node: &Node) -> Timestamp {
+    node.clock().now().latest.plus(EXPIRY + node.uncertainty().allowance())
+}
+
 /// Sends the prepare requests and the commit request at once, and waits for the coordinator's response.
 pub(crate) async fn commit(
     txn: &Transaction,
     mut parts: Vec<Part>,
-    path: CommitPath,
+    path: CommitKind,
     max_timestamp: Timestamp,
     window: Option<Window>,
 ) -> Result<Committed> {
     let node = &txn.node;
     node.env().reach(failpoints::COMMITS).await;
-    let expires = node.clock().now().latest.plus(EXPIRY + node.uncertainty().allowance());
+    let expires = expiry(node);
     let in_flight = |part: &Part| txn.lock_request(part.tablet, LockMode::EXCLUSIVE, Wait::Forever);
     let _in_flight: Vec<_> = parts.iter().map(in_flight).collect();
     let Some((part, anchor)) = take_coordinator(node, &mut parts) else {
         return Err(TxnError::Internal("a two-phase commit has no writes".to_owned()));
     };
-    let (coordinator, may_be_carried) = (part.tablet, path == CommitPath::OneEntry);
+    let (coordinator, may_be_carried) = (part.tablet, path == CommitKind::OneEntry);
     let participants = parts.iter().map(|part| part.tablet).collect();
     let other_writers = parts.iter().filter_map(Part::first_key).count();
     let prepares = parts.into_iter().map(|part| {
@@ -65,7 +70,7 @@ pub(crate) async fn commit(
         Either::Right((_, commit)) => commit.await,
     };
     if other_writers > 0 && outcome.as_ref().is_ok_and(|it| it.carried == other_writers) {
-        txn.state().path = CommitPath::OneEntry;
+        txn.state().path = CommitKind::OneEntry;
     }
     match outcome {
         Err(unknown @ TxnError::Unknown { .. }) => {
@@ -78,7 +83,7 @@ pub(crate) async fn commit(
 /// Chooses the coordinator, and takes its share of the transaction out of `parts`. The coordinator
 /// is the nearest written tablet, because the response comes from there. Also returns the
 /// [`Anchor`] key by which the coordinator is found later.
-fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)> {
+pub(crate) fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)> {
     let distance = |tablet| {
         let preferred = || node.tablet_map.get(tablet).map(|known| known.preferred_leader);
         match node.leader_hint(tablet).or_else(preferred) {
@@ -108,7 +113,7 @@ async fn request_vote(txn: &Transaction, prepare: Prepare) {
 }
 
 /// Polls the coordinator after its response was lost. Returns `None` if the outcome stays unknown.
-async fn recover_outcome(
+pub(crate) async fn recover_outcome(
     txn: &Transaction,
     anchor: &Anchor,
     expires: Timestamp,

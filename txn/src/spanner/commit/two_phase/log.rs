@@ -7,7 +7,7 @@ use meridian_truetime::Timestamp;
 use super::messages::{Decided, Prepared};
 use crate::api::{Mutation, Result, TxnError, TxnId, decode};
 use crate::spanner::command::Outcome;
-use crate::spanner::commit::staged;
+use crate::spanner::commit::{parallel, staged};
 use crate::spanner::tablet::apply::{Apply, read_all};
 use crate::spanner::tablet::state::{
     outcome_record, outcome_records, prepared_record, prepared_records,
@@ -50,7 +50,7 @@ pub(crate) fn resolve(
     }
     apply.batch.delete_record(name);
     apply.state.prepared -= 1;
-    Ok(())
+    parallel::log::forget_vote(apply, txn)
 }
 
 /// Records a coordinator's decision, and applies the writes to the coordinator's tablet. Records an
@@ -69,6 +69,10 @@ pub(crate) fn decide(
     let (txn, name) = (decided.txn, outcome_record(apply.id, decided.txn));
     if let Some(first) = apply.get::<Decided>(&name)? {
         return Ok(first.commit.ok_or(TxnError::Conflict));
+    }
+    if decided.commit.is_none() && parallel::log::has_vote(apply, txn)? {
+        // It may be implicitly committed.
+        return Ok(Err(TxnError::Locked));
     }
     // Status queries look for the decision in the tablet that currently serves the key
     // `decided.anchor`. No other tablet may therefore record it.

@@ -13,6 +13,7 @@ use crate::api::{CommitProtocol, LockEpoch, Mode, Mutation, Result, TxnId, TxnMe
 use crate::spanner::catalog::Window;
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::spanner::commit::staged::chunks::Staged;
+use crate::spanner::optimistic::ReadCheck;
 use crate::waits::Served;
 
 /// What a committing transaction sends to one tablet: its writes there, and the locks and schema
@@ -38,6 +39,7 @@ pub(crate) struct Part {
     /// if they fit. A new leader restores those locks, so the vote need not expire with the leader
     /// lease.
     pub(crate) large: bool,
+    pub(crate) reads: ReadCheck,
 }
 
 impl Part {

@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
+use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
-use super::messages::{Ballot, Interval, Part, Prepare, Prepared};
+use super::messages::{Anchor, Ballot, Interval, Part, Prepare, Prepared};
 use super::participant::{InDoubt, PrepareStatus};
-use crate::api::Result;
+use crate::api::{LockEpoch, Result};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -16,6 +17,7 @@ use crate::spanner::commit::one_entry::leader::{Durability, choose_durability};
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::spanner::commit::rpc;
 use crate::spanner::leader::Leader;
+use crate::spanner::leader::split_latch::SharedLatch;
 use crate::spanner::requests::Request;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::handle::Tablet;
@@ -69,62 +71,37 @@ async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot
 /// Prepares a transaction. Returns the commit timestamps that this tablet accepts, and the
 /// transaction's writes if the coordinator must log them (one-entry commit).
 async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<Carried>)> {
-    let TabletContext { id, env, clock, .. } = &*leader.context;
+    let TabletContext { id, env, .. } = &*leader.context;
     let Prepare { part, coordinator, anchor, may_be_carried } = request;
 
     // 1. Take the write locks, and protect all locks from splits and from older transactions.
     let began = env.moment();
     let epoch = leader.lock_writes(&part, coordinator).await?;
     let lock_wait = env.moment().since(began);
-    let latch = leader.split_latch.share().await;
-    env.reach(failpoints::VOTES).await;
-    let writes = part.writes();
-    let Part { txn, held, schema, mutations, staged, alters, large, .. } = part;
-    let has_writes = !writes.is_empty();
-    if !leader.locks.pin(txn.id, epoch) && (has_writes || !mutants::is("read-locks-unconfirmed")) {
-        return Err(leader.locks.loss(txn.id));
-    }
+    let latch = pin_locks(leader, &part, epoch).await?;
+    let (txn, has_writes) = (part.txn, part.alters || part.first_key().is_some());
 
     // 2. Decide what to log. For a large transaction, log all locks if they fit. A new leader can
     // then restore them, so the vote need not expire with the leader lease.
-    let locks = if large { leader.locks.held_by(txn.id) } else { None };
+    let locks = if part.large { leader.locks.held_by(txn.id) } else { None };
     let needs_entry = has_writes || locks.is_some();
     let durability = match may_be_carried && has_writes {
-        true => choose_durability(leader, coordinator, &schema, &mutations)?,
+        true => choose_durability(leader, coordinator, &part.schema, &part.mutations)?,
         false => Durability::Logged { link: None },
     };
 
-    // 3. Choose the prepare timestamp. The transaction becomes in doubt under the allocator's mutex, so
-    // every read either lies below that timestamp or waits for the outcome.
+    // 3. Choose the interval of commit timestamps.
     let in_order = leader.term.log_order.lock().await;
-    let leased = has_writes.then(|| leader.timestamps.read_leases.pause(clock.now().latest));
-    let min = {
-        let mut allocator = leader.timestamps.allocator();
-        allocator.raise_high_water_mark(leased.unwrap_or(Timestamp::MIN));
-        let (vote, anchor, since) =
-            (Interval::empty(allocator.assign_prepare()), anchor.clone(), env.moment());
-        let in_doubt = InDoubt { vote, writes, needs_entry, coordinator, anchor, since };
-        leader.mark_in_doubt(txn.id, in_doubt, latch);
-        vote.min
-    };
-
-    // 4. Find the end of the vote's interval: the leader lease's end, unless all locks are logged.
-    let mut until = leader.term.reserve(min).await?;
-    if locks.is_some() {
-        until = Timestamp::MAX;
-    } else if held.is_some() {
-        // The transaction may hold read locks, which a later leader would not know because they are
-        // not logged. `reserve` makes later leaders write only above the given timestamp, so pass
-        // the last one that the vote accepts.
-        leader.term.reserve(until.prev()).await?;
-    }
+    let min = enter_doubt(leader, &part, (coordinator, anchor.clone()), needs_entry, latch);
+    let until = vote_expiry(leader, &part, min, locks.is_some()).await?;
+    let Part { schema, mutations, staged, alters, .. } = part;
     let vote = Interval { min, until, lock_wait, voter: None };
     leader.participant().set_vote(txn.id, vote);
     if !needs_entry {
         return Ok((vote, None));
     }
 
-    // 5. Log the writes. In a one-entry commit, return them instead, for the coordinator to log
+    // 4. Log the writes. In a one-entry commit, return them instead, for the coordinator to log
     // with its decision.
     let Durability::Logged { link } = durability else {
         env.note(failpoints::CARRIED);
@@ -141,4 +118,62 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
         env.reach(failpoints::PREPARED).await;
     }
     Ok((vote, None))
+}
+
+/// Protects a participant's locks from older transactions. The result protects them from splits.
+pub(crate) async fn pin_locks(
+    leader: &Leader,
+    part: &Part,
+    epoch: LockEpoch,
+) -> Result<SharedLatch> {
+    let latch = leader.split_latch.share().await;
+    leader.context.env.reach(failpoints::VOTES).await;
+    let is_unchecked = mutants::is("read-locks-unconfirmed") && part.writes().is_empty();
+    if leader.locks.pin(part.txn.id, epoch) || is_unchecked {
+        Ok(latch)
+    } else {
+        Err(leader.locks.loss(part.txn.id))
+    }
+}
+
+/// Chooses the prepare timestamp; the caller holds `log_order`. The transaction becomes in doubt under the
+/// allocator's mutex, so every read either lies below that timestamp or waits for the outcome.
+pub(crate) fn enter_doubt(
+    leader: &Leader,
+    part: &Part,
+    (coordinator, anchor): (TabletId, Anchor),
+    needs_entry: bool,
+    latch: SharedLatch,
+) -> Timestamp {
+    let (TabletContext { env, clock, .. }, writes) = (&*leader.context, part.writes());
+    let leased =
+        (!writes.is_empty()).then(|| leader.timestamps.read_leases.pause(clock.now().latest));
+    let mut allocator = leader.timestamps.allocator();
+    allocator.raise_high_water_mark(leased.unwrap_or(Timestamp::MIN));
+    let (vote, since) = (Interval::empty(allocator.assign_prepare()), env.moment());
+    leader.mark_in_doubt(
+        part.txn.id,
+        InDoubt { vote, writes, needs_entry, coordinator, anchor, since },
+        latch,
+    );
+    vote.min
+}
+
+/// The end of a vote's interval: that of the leader lease, unless all locks are logged.
+pub(crate) async fn vote_expiry(
+    leader: &Leader,
+    part: &Part,
+    min: Timestamp,
+    logs_locks: bool,
+) -> Result<Timestamp> {
+    let until = leader.term.reserve(min).await?;
+    if logs_locks {
+        return Ok(Timestamp::MAX);
+    }
+    if part.held.is_some() || !part.reads.is_empty() {
+        // A later leader would not know the read locks, so it must write only above the timestamps that
+        // the vote accepts.
+        leader.term.reserve(until.prev()).await?;
+    }
+    Ok(until)
 }

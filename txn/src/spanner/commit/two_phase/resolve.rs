@@ -13,7 +13,6 @@ use crate::spanner::commit::rpc;
 use crate::spanner::leader::Leader;
 use crate::spanner::requests::Request;
 use crate::spanner::tablet::handle::Tablet;
-use crate::spanner::timestamp_policy;
 
 /// A large transaction's writes are *staged* in chunks, and each chunk is applied by its own log
 /// entry. The leader proposes this many such entries before it lets other transactions propose.
@@ -79,7 +78,7 @@ pub(crate) async fn resolve(
         if let Some(at) = commit.filter(|_| needs_entry) {
             leader.timestamps.allocator().record_commit(at);
         }
-        match commit.filter(|_| timestamp_policy::participants_wait(protocol)) {
+        match commit.filter(|_| leader.context.policies.of(protocol).participants_wait()) {
             // The coordinator sends the outcome before its own commit wait is over, so the
             // participant must also wait before it makes the writes visible.
             Some(at) => leader.context.env.clone().spawn(async move {

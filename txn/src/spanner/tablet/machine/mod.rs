@@ -27,7 +27,7 @@ use super::state::{
 use crate::api::{Result, TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::two_phase::participant::Outcomes;
-use crate::spanner::commit::{one_entry, staged, two_phase};
+use crate::spanner::commit::{one_entry, parallel, staged, two_phase};
 use crate::spanner::ownership::Ownership;
 use crate::sync::lock;
 
@@ -370,6 +370,11 @@ fn apply_commit(apply: &mut Apply<'_>, command: Command) -> Result<Outcome, Stor
             );
         }
         Command::Resolve { txn, commit } => two_phase::log::resolve(apply, txn, commit)?,
+        Command::Vote(prepared, vote) => return parallel::log::vote(apply, &prepared, &vote),
+        Command::BarVote { txn, expires, now } => {
+            return parallel::log::bar_vote(apply, txn, expires, now);
+        }
+        Command::Conclude(decided) => parallel::log::conclude(apply, &decided)?,
         Command::Forget { txns } => two_phase::log::forget(apply, txns),
         Command::DecideForAll { decided, schema, mutations, carried } => {
             return one_entry::log::decide(apply, decided, schema, mutations, carried);

@@ -1,0 +1,131 @@
+//! Parallel commit at the gateway.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+
+use super::messages::{LoggedVote, VoteRequest, Voted, outcome};
+use crate::api::{CommitMethod, Committed, LockMode, Phases, Result, TxnError};
+use crate::failpoints;
+use crate::gateway::rpc::Effect;
+use crate::gateway::transaction::Transaction;
+use crate::gateway::transaction::state::Wait;
+use crate::spanner::catalog::holder::Pin;
+use crate::spanner::commit::two_phase::decide::abort_reason;
+use crate::spanner::commit::two_phase::gateway::{expiry, recover_outcome, take_coordinator};
+use crate::spanner::commit::two_phase::messages::Part;
+use crate::spanner::commit::{one_entry, rpc};
+use crate::spanner::requests::Request;
+use crate::tablets::map::SYSTEM_TABLET;
+use crate::waits::{Cause, Span};
+
+/// Whether a transaction asks for parallel commit, can use it, and would otherwise wait for two rounds of
+/// replication.
+pub(crate) fn is_eligible(txn: &Transaction, parts: &[Part]) -> bool {
+    let written = || parts.iter().filter(|part| part.first_key().is_some());
+    let needs_one_entry = || {
+        let leaders: BTreeSet<_> =
+            written().map(|part| txn.node.leader_hint(part.tablet)).collect();
+        leaders.len() == 1 && one_entry::gateway::is_eligible(&txn.node, parts)
+    };
+    txn.state().mechanisms.commit == CommitMethod::Parallel
+        && !parts.iter().any(|it| it.large || it.alters || it.tablet == SYSTEM_TABLET)
+        && written().count() > 1
+        && !needs_one_entry()
+}
+
+/// Commits at or below `max_timestamp`, and within the catalog lease if there is a `pin`.
+pub(crate) async fn commit(
+    txn: &Transaction,
+    parts: Vec<Part>,
+    max_timestamp: Timestamp,
+    pin: Option<Pin<'_>>,
+) -> Result<Committed> {
+    let max_timestamp = pin.as_ref().map_or(max_timestamp, |pin| pin.until().min(max_timestamp));
+    let outcome = commit_below(txn, parts, max_timestamp).await;
+    if let Some(pin) = pin {
+        pin.end(&outcome);
+    }
+    outcome
+}
+
+async fn commit_below(
+    txn: &Transaction,
+    mut parts: Vec<Part>,
+    until: Timestamp,
+) -> Result<Committed> {
+    let (node, env, protocol) = (&txn.node, txn.node.env(), txn.protocol);
+    env.reach(failpoints::COMMITS).await;
+    let all: Vec<_> = parts.iter().map(|part| part.tablet).collect();
+    let Some((first, anchor)) = take_coordinator(node, &mut parts) else {
+        return Err(TxnError::Internal("a parallel commit has no writes".to_owned()));
+    };
+    let (coordinator, expires, policy) =
+        (first.tablet, expiry(node), node.spanner().timestamps.of(protocol));
+    let (lowest, epsilon, began) =
+        (policy.now().max(txn.seen().next()), node.clock().now().epsilon(), env.moment());
+    txn.state().commit_sent_to = Some(coordinator);
+    let requests = [first].into_iter().chain(parts).map(|part| {
+        let participants = if part.tablet == coordinator { all.clone() } else { Vec::new() };
+        let proposal = LoggedVote { accepts: lowest..until, participants, protocol, expires };
+        request_vote(txn, VoteRequest { part, coordinator, anchor: anchor.clone(), proposal })
+    });
+    let needed = all.len() - usize::from(mutants::is("answer-before-last-vote"));
+    let (votes, lock_waits): (Vec<_>, Vec<Duration>) =
+        match requests.collect::<FuturesUnordered<_>>().take(needed).try_collect().await {
+            Ok(votes) => votes,
+            Err(unknown @ TxnError::Unknown { .. }) => {
+                return recover_outcome(txn, &anchor, expires).await?.ok_or(unknown);
+            }
+            Err(refusal) => return Err(abort(txn, &all, abort_reason(refusal))),
+        };
+    let Some(at) = outcome(votes) else {
+        env.note(failpoints::LATE);
+        return Err(abort(txn, &all, TxnError::Conflict));
+    };
+
+    // The transaction is implicitly committed.
+    let (sender, decision) =
+        (node.clone(), Request::Conclude { tablet: coordinator, txn: txn.id(), commit: Some(at) });
+    env.spawn(async move {
+        sender.env().reach(failpoints::VOTES_LOGGED).await;
+        // If this fails, the participants start recovery.
+        let _ = rpc::send(&sender, coordinator, decision).await;
+    });
+    let (voted, _span) = (env.moment(), Span::of(Cause::CommitWait));
+    policy.wait(at).await;
+    txn.waited(lock_waits.into_iter().sum());
+    let phases = Phases {
+        prepare: voted.since(began),
+        wait: env.moment().since(voted),
+        ..Phases::default()
+    };
+    Ok(Committed { epsilon: Some(epsilon), phases, ..Committed::untimed(at) })
+}
+
+/// Repeats a request while the participant waits for locks. After any error but an unknown outcome, the
+/// participant never votes.
+async fn request_vote(txn: &Transaction, request: VoteRequest) -> Result<Voted> {
+    let (tablet, expires) = (request.part.tablet, request.proposal.expires);
+    let _in_flight = txn.enlist(tablet, LockMode::EXCLUSIVE, Wait::Forever);
+    loop {
+        match txn.ask(tablet, Request::LogVote(request.clone()), Effect::Once).await {
+            Err(TxnError::Locked) if txn.node.clock().before(expires) => {}
+            answer => return answer.map(|(voted, _)| voted),
+        }
+    }
+}
+
+/// Tells the participants of an abort that recovery would find too.
+fn abort(txn: &Transaction, participants: &[TabletId], reason: TxnError) -> TxnError {
+    for &tablet in participants {
+        let request =
+            Request::Resolve { tablet, txn: txn.id(), commit: None, protocol: txn.protocol };
+        rpc::send_detached(&txn.node, tablet, request);
+    }
+    reason
+}
