@@ -237,7 +237,10 @@ async fn check_related(
     if work.is_staged {
         return Ok(());
     }
-
+    if work.execution.snapshot.is_some() && changes.has_lost_keys() {
+        // The holder of a FOR KEY SHARE lock may be about to remove the referencing rows.
+        Box::pin(lock_freed(work, changes)).await?;
+    }
     let enforced = foreign_keys::enforce(work, changes).await;
     // A duplicate key is reported before a missing reference.
     if let Err(error) = &enforced
@@ -248,8 +251,8 @@ async fn check_related(
     enforced
 }
 
-/// Checks uniqueness, unless the commit does, and the size of the transaction.
-async fn check_keys(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+/// Locks the rows and index entries whose keys the statement gives up.
+async fn lock_freed(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
     let mut freed = std::mem::take(&mut changes.freed);
     if work.execution.snapshot.is_none() {
         // At SERIALIZABLE, those who rely on these keys have read locks that the commit waits for.
@@ -257,6 +260,12 @@ async fn check_keys(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryE
     }
     freed.extend(changes.moved.iter().map(|[from, _]| from.clone()));
     work.get(&freed, RowLock::Update).await?;
+    Ok(())
+}
+
+/// Checks uniqueness, unless the commit does, and the size of the transaction.
+async fn check_keys(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+    lock_freed(work, changes).await?;
     for row in work.get(&changes.doubtful(), Mode::Update).await?.into_iter().flatten() {
         changes.settle(&row.key, &row.value);
     }
