@@ -41,7 +41,12 @@ pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), S
         Task::Definition(definition) => checker.definition(definition),
         Task::Lock(tables, mode, _) => {
             let letters = match mode {
-                TableMode::ShareUpdateExclusive if context.table_locks().is_some() => "wdD",
+                TableMode::RowExclusive if context.table_locks().is_some() => "awdD",
+                TableMode::RowShare | TableMode::ShareUpdateExclusive
+                    if context.table_locks().is_some() =>
+                {
+                    "wdD"
+                }
                 _ if *mode >= TableMode::Share => "wdD",
                 _ => "arwdD",
             };
