@@ -170,12 +170,14 @@ fn engines_do_not_use_each_other_and_only_the_assembly_chooses_one() {
     }
     let (root, mut sources) = (workspace().join("txn/src"), BTreeMap::new());
     collect(&root, &mut sources);
-    sources.retain(|path, _| !path.starts_with(root.join("calvin")));
+    // The list of protocols and its conversions have to name each protocol.
+    let exempt = ["calvin", "api/protocol.rs", "compat.rs"].map(|it| root.join(it));
+    sources.retain(|path, _| !exempt.iter().any(|it| path.starts_with(it)));
     let lines = sources.values().flat_map(|text| text.lines());
     // Comments may name the engine that they describe.
     let code = lines.filter(|line| !line.trim_start().starts_with("//"));
     let mentions = code.filter(|line| line.to_lowercase().contains("calvin")).count();
-    assert!(mentions <= 17, "{mentions} lines of code outside of calvin/ mention it");
+    assert!(mentions <= 16, "{mentions} lines of code outside of calvin/ mention it");
 }
 
 #[test]

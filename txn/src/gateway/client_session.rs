@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use meridian_storage::NodeId;
+use meridian_storage::{KeyRange, NodeId};
 use meridian_truetime::{Env, Moment, Timestamp, TrueTime};
 
 use super::deadlock::registry::{Blockers, WaitRegistry};
 use super::deadlock::search::{Party, Resource};
-use super::uncertain_reads::UncertainReads;
-use crate::api::{AdvisoryLock, Age, ConflictCause, SessionId, TxnError, TxnId, TxnMeta};
+use crate::api::{
+    AdvisoryLock, Age, ConflictCause, SessionId, TxnError, TxnId, TxnMeta, UncertaintyLimit,
+};
 use crate::sync::lock;
 
 /// The sessions of one gateway.
@@ -77,6 +78,18 @@ struct State {
     failures: u32,
     uncertain_reads: Option<Arc<UncertainReads>>,
     restart_at: Option<Timestamp>,
+}
+
+/// The uncertainty limit of one snapshot, and the ranges that were read at it.
+#[derive(Debug)]
+pub struct UncertainReads {
+    pub(super) limit: UncertaintyLimit,
+    /// Stands for a reader that has no transaction.
+    pub(super) reader: TxnMeta,
+    pub(super) session: Weak<ClientSession>,
+    /// Whether a change of a locked row since the snapshot is an error, as under REPEATABLE READ.
+    pub(super) is_repeatable: bool,
+    pub(super) ranges: Mutex<Vec<KeyRange>>,
 }
 
 /// Marks a session as running a statement until it is dropped.

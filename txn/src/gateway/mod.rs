@@ -69,7 +69,7 @@ use self::departures::Departures;
 use self::engine::Engine;
 use self::hints::RoutingHints;
 use self::roster::{Policy, Roster};
-use self::table_locks::service::SharedQueue;
+use self::table_locks::shared::SharedQueue;
 use crate::api::{ConcurrencyOptions, Result, TxnError};
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;

@@ -6,7 +6,7 @@
 //! earlier is unchanged.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -14,31 +14,17 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Timestamp, mutants};
 
 use super::Node;
-use super::client_session::ClientSession;
+use super::client_session::{ClientSession, UncertainReads};
 use super::requests::Request;
 use super::routing::ask_leader;
 use super::rpc::Effect;
 use super::transaction::locking::Locking;
 use super::transaction::{Transaction, new_meta};
-use crate::api::{
-    Columns, LockMode, LockSavepoint, Result, TxnError, TxnLock, TxnMeta, UncertaintyLimit,
-};
+use crate::api::{Columns, LockMode, LockSavepoint, Result, TxnError, TxnLock, UncertaintyLimit};
 use crate::sync::lock;
 
 /// A snapshot at which this many ranges were read no longer moves.
 const MAX_RANGES: usize = 10_000;
-
-/// The uncertainty limit of one snapshot, and the ranges that were read at it.
-#[derive(Debug)]
-pub struct UncertainReads {
-    pub(super) limit: UncertaintyLimit,
-    /// Stands for a reader that has no transaction.
-    reader: TxnMeta,
-    session: Weak<ClientSession>,
-    /// Whether a change of a locked row since the snapshot is an error, as under REPEATABLE READ.
-    pub(super) is_repeatable: bool,
-    ranges: Mutex<Vec<KeyRange>>,
-}
 
 impl UncertainReads {
     /// Gives a session the limit of a snapshot that begins now, if the cluster's snapshots have limits.

@@ -16,7 +16,7 @@ use super::optimistic::ReadCheck;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::tablet::reads;
-use super::timestamp_policy::Policies;
+use super::timestamp_policy::policies::Policies;
 use super::{commit, leased_reads, reconcile, relock};
 use crate::api::{
     Age, ClockStamp, CommitProtocol, Committed, ConflictCause, LeasedRead, LockMode, LockSavepoint,

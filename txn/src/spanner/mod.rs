@@ -49,7 +49,7 @@ use self::relocation::TabletRelocation;
 use self::replicas::Replicas;
 use self::safe_time::publisher::{self, ClosedService, SafeTime};
 use self::tablet::{Tablet, stored_tablets};
-use self::timestamp_policy::Policies;
+use self::timestamp_policy::policies::Policies;
 use crate::api::Result;
 use crate::gateway::engine::Engine;
 use crate::gateway::startup::{self, NodeParts};

@@ -15,7 +15,7 @@ use super::leader::Leader;
 use super::relock;
 use super::requests::{CatalogRequest, Request};
 use super::tablet::{catalog, commands};
-use super::timestamp_policy::oracle;
+use super::timestamp_policy::oracle_leader;
 use crate::api::{Committed, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
@@ -111,7 +111,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             leader(node, tablet).await?.locks.unlock(txn, &savepoints, keeps_reads);
             answer(Ok(()))
         }
-        Request::Timestamp => answer(oracle::issue(&*leader(node, SYSTEM_TABLET).await?).await),
+        Request::Timestamp => {
+            answer(oracle_leader::issue(&*leader(node, SYSTEM_TABLET).await?).await)
+        }
         Request::LogVote(request) => answer(parallel::vote::start(node, request).await),
         Request::Conclude { tablet, txn, commit } => {
             answer(parallel::decision::conclude(node.tablet(tablet)?, txn, commit).await)

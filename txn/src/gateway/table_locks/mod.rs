@@ -9,6 +9,7 @@
 
 pub(crate) mod queue;
 pub(crate) mod service;
+pub(super) mod shared;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +24,8 @@ use meridian_truetime::EnvironmentExt;
 use tokio::sync::oneshot;
 
 use self::queue::{Claim, Ticket};
-use self::service::{Answer, RENEWAL, SharedQueue, Step};
+use self::service::{Answer, RENEWAL, Step};
+use self::shared::SharedQueue;
 use super::client_session::ClientSession;
 use super::requests::Request;
 use super::transaction::state::Wait;

@@ -1,19 +1,17 @@
 //! A node's part in granting table locks.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use meridian_truetime::{EnvironmentExt, Moment};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 
-use super::queue::{Claim, Queue, Stage};
+use super::queue::{Claim, Stage};
 use crate::gateway::Node;
 use crate::gateway::deadlock::registry::Blockers;
 use crate::gateway::deadlock::search::{Party, Resource, Verdict};
-use crate::sync::lock;
 
 /// How often a gateway renews a claim, and so the longest wait of one request.
 pub(super) const RENEWAL: Duration = Duration::from_secs(1);
@@ -37,18 +35,6 @@ pub(crate) enum Answer {
     Blocked,
     /// The text describes the cycle.
     Deadlock(String),
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct SharedQueue {
-    queue: Mutex<Queue>,
-    pub(super) changed: Notify,
-}
-
-impl SharedQueue {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Queue> {
-        lock(&self.queue)
-    }
 }
 
 pub(crate) async fn serve(node: &Node, claim: &Claim, step: Step) -> Answer {

@@ -18,6 +18,7 @@
 //! | the tablet's replicated state | the node's `Ownership` of key ranges |
 
 pub(super) mod admission;
+mod commit_locks;
 mod coordinator;
 pub(super) mod locks;
 pub(super) mod read_leases;
@@ -46,14 +47,11 @@ use super::commit::one_entry::log::holds_writes;
 use super::commit::one_entry::messages::CommittedWrites;
 use super::commit::two_phase::coordinator::Contention;
 use super::commit::two_phase::log;
-use super::commit::two_phase::messages::Part;
 use super::commit::two_phase::participant::{InDoubt, Outcomes, Participant};
 use super::locks::{Claim, WaitPolicy};
-use super::optimistic::ReadCheck;
-use super::optimistic::leader::lock_and_validate;
 use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
-use crate::api::{Columns, LockEpoch, LockMode, LockPolicy, Mutation, Result, TxnId, TxnMeta};
+use crate::api::{Columns, LockEpoch, LockMode, Mutation, Result, TxnId, TxnMeta};
 use crate::sync::lock;
 
 /// The components of a tablet's leader.
@@ -164,43 +162,6 @@ impl Leader {
             claims.push(Claim::new(range, LockMode::writing(columns)));
         }
         Ok(claims)
-    }
-
-    /// Acquires the locks that a commit needs in this tablet, and validates the reads that had none.
-    pub(crate) async fn lock_for_commit(
-        &self,
-        (txn, mut held): (TxnMeta, Option<LockEpoch>),
-        writes @ (_, mutations): (&[(u64, u64)], &[Mutation]),
-        reads: &ReadCheck,
-        policy: WaitPolicy,
-    ) -> Result<LockEpoch> {
-        if !reads.is_empty() {
-            held =
-                Some(Box::pin(lock_and_validate(self, (txn, held), writes, reads, policy)).await?);
-        }
-        self.acquire(txn, held, self.write_claims(txn, mutations)?, policy).await
-    }
-
-    /// [`Self::lock_for_commit`] for a participant.
-    pub(crate) async fn lock_part(&self, part: &Part) -> Result<LockEpoch> {
-        let Part { txn, held, schema, mutations, reads, .. } = part;
-        self.lock_for_commit((*txn, *held), (schema, mutations), reads, WaitPolicy::Wait).await
-    }
-
-    /// Acquires a transaction's write locks for two-phase commit. Under wound-wait, reports a wait to
-    /// `coordinator`, which prevents deadlocks between commits.
-    pub(crate) async fn lock_writes(
-        &self,
-        part: &Part,
-        coordinator: TabletId,
-    ) -> Result<LockEpoch> {
-        let request = self.lock_part(part);
-        if self.context.lock_policy == LockPolicy::Wait {
-            return request.await;
-        }
-        let (txn, contention) = (part.txn.id, Contention::WaitsIn(self.context.id));
-        let event = Event::Contended { coordinator, txn, contention };
-        on_wait(request, || self.context.machine.report(event)).await
     }
 
     /// Reports each undecided transaction that has begun to block an older one to its coordinator.

@@ -13,7 +13,7 @@ use super::machine::TabletMachine;
 use crate::api::{CommitProtocol, LockPolicy, Result, TxnError};
 use crate::gateway::deadlock::registry::WaitRegistry;
 use crate::gateway::{Node, rpc};
-use crate::spanner::timestamp_policy::Policies;
+use crate::spanner::timestamp_policy::policies::Policies;
 use crate::tablets::autosplit::load::Meter;
 use crate::waits::{self, Span};
 

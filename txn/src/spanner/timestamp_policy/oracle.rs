@@ -5,38 +5,21 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime, mutants, wait_until_after};
+use meridian_truetime::{Env, Timestamp, TrueTime, mutants, wait_until_after};
 use meridian_truetime_macros::async_impl;
 
 use super::TimestampPolicy;
 use crate::api::{ClockStamp, Result};
-use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
-use crate::spanner::leader::Leader;
 use crate::spanner::requests::Request;
 use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// The least distance between two issued timestamps. Tablets use the nanoseconds between them to order
 /// their writes.
-const STEP: Duration = Duration::from_micros(1);
-
-/// At the system tablet's leader: issues a timestamp. The leader lease covers it, so the next leader
-/// starts above it without a log entry.
-pub(crate) async fn issue(leader: &Leader) -> Result<Timestamp> {
-    let now = leader.context.clock.now();
-    let at = {
-        let mut last = lock(&leader.last_issued);
-        let previous = if mutants::is("oracle-goes-back") { Timestamp::MIN } else { *last };
-        *last = previous.plus(STEP).max(now.latest);
-        *last
-    };
-    leader.term.reserve(at).await?;
-    leader.context.env.reach(failpoints::ISSUES).await;
-    Ok(at)
-}
+pub(super) const STEP: Duration = Duration::from_micros(1);
 
 /// What one node knows of the oracle.
 #[derive(Debug)]

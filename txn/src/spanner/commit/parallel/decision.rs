@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
-use super::log::logged_vote;
 use super::messages::LoggedVote;
+use super::vote::logged_vote;
 use crate::api::{Result, TxnId};
 use crate::failpoints;
 use crate::spanner::command::Command;

@@ -9,9 +9,8 @@ use meridian_truetime::Timestamp;
 use super::messages::LoggedVote;
 use crate::api::{Result, TxnError, TxnId, decode};
 use crate::spanner::command::Outcome;
-use crate::spanner::commit::two_phase::log::prepare;
+use crate::spanner::commit::two_phase::log::{has_vote, prepare};
 use crate::spanner::commit::two_phase::messages::{Decided, Prepared};
-use crate::spanner::leader::Leader;
 use crate::spanner::tablet::apply::Apply;
 use crate::spanner::tablet::state::{outcome_record, refusal_record, refusal_records, vote_record};
 
@@ -57,21 +56,4 @@ pub(crate) fn conclude(apply: &mut Apply<'_>, decided: &Decided) -> Result<(), S
         apply.put(name, decided);
     }
     Ok(())
-}
-
-pub(crate) fn has_vote(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
-    Ok(apply.view.record(&vote_record(apply.id, txn))?.is_some())
-}
-
-/// Deletes a transaction's vote, if it has one, together with its prepare record.
-pub(crate) fn forget_vote(apply: &mut Apply<'_>, txn: TxnId) -> Result<(), StorageError> {
-    if has_vote(apply, txn)? {
-        apply.batch.delete_record(vote_record(apply.id, txn));
-    }
-    Ok(())
-}
-
-pub(super) fn logged_vote(leader: &Leader, txn: TxnId) -> Result<Option<LoggedVote>> {
-    let record = leader.context.data.snapshot()?.record(&vote_record(leader.context.id, txn))?;
-    record.map(|bytes| decode(&bytes)).transpose()
 }

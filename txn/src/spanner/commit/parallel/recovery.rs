@@ -7,8 +7,8 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::decision::conclude;
-use super::log::logged_vote;
 use super::messages::{LoggedVote, outcome};
+use super::vote::logged_vote;
 use crate::api::{Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::gateway::Node;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use super::messages::{LoggedVote, VoteRequest, Voted};
-use crate::api::{LockEpoch, Result, TxnError};
+use crate::api::{LockEpoch, Result, TxnError, TxnId, decode};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -15,6 +15,7 @@ use crate::spanner::commit::two_phase::messages::{Part, Prepared};
 use crate::spanner::commit::two_phase::participant::PrepareStatus;
 use crate::spanner::commit::two_phase::prepare::{enter_doubt, pin_locks, vote_expiry};
 use crate::spanner::leader::Leader;
+use crate::spanner::tablet::state::vote_record;
 
 /// Locks and votes. Fails with [`TxnError::Locked`] if the gateway must ask again.
 pub(crate) async fn start(node: &Node, request: VoteRequest) -> Result<Voted> {
@@ -71,4 +72,9 @@ async fn log_vote(
         leader.context.env.reach(failpoints::PREPARED).await;
     }
     Ok(accepts)
+}
+
+pub(super) fn logged_vote(leader: &Leader, txn: TxnId) -> Result<Option<LoggedVote>> {
+    let record = leader.context.data.snapshot()?.record(&vote_record(leader.context.id, txn))?;
+    record.map(|bytes| decode(&bytes)).transpose()
 }

@@ -7,10 +7,10 @@ use meridian_truetime::Timestamp;
 use super::messages::{Decided, Prepared};
 use crate::api::{Mutation, Result, TxnError, TxnId, decode};
 use crate::spanner::command::Outcome;
-use crate::spanner::commit::{parallel, staged};
+use crate::spanner::commit::staged;
 use crate::spanner::tablet::apply::{Apply, read_all};
 use crate::spanner::tablet::state::{
-    outcome_record, outcome_records, prepared_record, prepared_records,
+    outcome_record, outcome_records, prepared_record, prepared_records, vote_record,
 };
 
 /// Validates and stores a participant's writes, and returns their prepare timestamp.
@@ -50,7 +50,7 @@ pub(crate) fn resolve(
     }
     apply.batch.delete_record(name);
     apply.state.prepared -= 1;
-    parallel::log::forget_vote(apply, txn)
+    forget_vote(apply, txn)
 }
 
 /// Records a coordinator's decision, and applies the writes to the coordinator's tablet. Records an
@@ -70,7 +70,7 @@ pub(crate) fn decide(
     if let Some(first) = apply.get::<Decided>(&name)? {
         return Ok(first.commit.ok_or(TxnError::Conflict));
     }
-    if decided.commit.is_none() && parallel::log::has_vote(apply, txn)? {
+    if decided.commit.is_none() && has_vote(apply, txn)? {
         // It may be implicitly committed.
         return Ok(Err(TxnError::Locked));
     }
@@ -103,6 +103,19 @@ pub(crate) fn decide(
     }
     apply.put(name, &decided);
     Ok(outcome)
+}
+
+/// Whether the transaction is prepared as a parallel commit.
+pub(crate) fn has_vote(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
+    Ok(apply.view.record(&vote_record(apply.id, txn))?.is_some())
+}
+
+/// Deletes a transaction's vote, if it has one, together with its prepare record.
+fn forget_vote(apply: &mut Apply<'_>, txn: TxnId) -> Result<(), StorageError> {
+    if has_vote(apply, txn)? {
+        apply.batch.delete_record(vote_record(apply.id, txn));
+    }
+    Ok(())
 }
 
 /// Deletes decisions whose retention has ended.
