@@ -36,7 +36,11 @@ pub(super) async fn lock(
         match (scope.table_named(&name), scope.view_named(&name)) {
             (Some(table), _) => tables.push(table),
             (_, Some(own)) => {
-                context.lock_table_within(own.id, mode, wait).await?;
+                let mut views = scope.snapshot.read_by(&own);
+                views.retain(|id| scope.snapshot.view_by_id(*id).is_some());
+                for id in [own.id].into_iter().chain(views) {
+                    context.lock_table_within(id, mode, wait).await?;
+                }
                 tables.extend(view::tables_of(context, &own));
             }
             _ => return Err(no_table(&scope, &name)),

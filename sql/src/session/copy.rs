@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use meridian_sql_parser::build;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::ClientSession;
+use meridian_txn::{ClientSession, TableMode};
 
 use super::{Session, timing};
 use crate::bind::copy::{copied_columns, readable_columns};
@@ -146,7 +146,7 @@ impl<'a> Copy<'a> {
     }
 
     /// Begins to take rows.
-    pub(crate) fn begin_in(self, session: &mut Session) -> Result<Outcome, SqlError> {
+    pub(crate) async fn begin_in(self, session: &mut Session) -> Result<Outcome, SqlError> {
         let (Source::Table(table, columns), false) =
             (&self.copying.source, self.copying.of_the_server)
         else {
@@ -158,6 +158,9 @@ impl<'a> Copy<'a> {
         let all: Vec<String> = info.columns.iter().map(|column| column.name.clone()).collect();
         self.options.check_columns(&names, Some((&info.name, &all[..info.shown()])))?;
         let (width, batch) = (names.len(), self.options.batch);
+        if batch.is_none() {
+            session.context.lock_table(info.id, TableMode::RowExclusive).await?;
+        }
         let binary = self.options.format == Format::Binary;
         let reader = if binary {
             AnyReader::Binary(BinaryReader::new(names.clone()))

@@ -455,7 +455,7 @@ impl Session {
                 self.context.open_series();
                 self.context.use_block().await?;
             }
-            return copy.begin_in(self);
+            return copy.begin_in(self).await;
         }
         if series == Series::Part {
             self.context.open_series();
