@@ -19,6 +19,8 @@ pub struct HybridClock {
     value: Timestamp,
     /// The largest ε of the physical clocks behind the value, and until when it counts.
     epsilon: (Duration, Timestamp),
+    /// A bound on the smaller ones that count longer.
+    successor: (Duration, Timestamp),
 }
 
 impl HybridClock {
@@ -32,6 +34,7 @@ impl HybridClock {
     /// Takes in the clock of another node.
     pub fn receive(&mut self, other: Self, now: TtInterval) {
         self.widen(other.epsilon, now);
+        self.widen(other.successor, now);
         if other.value <= now.latest.plus(self.epsilon.0 + MAX_EXCESS) {
             self.raise(other.value);
         }
@@ -50,7 +53,10 @@ impl HybridClock {
 
     fn widen(&mut self, other: (Duration, Timestamp), now: TtInterval) {
         let counts = |it: &(Duration, Timestamp)| it.1 >= now.earliest;
-        self.epsilon = [self.epsilon, other].into_iter().filter(counts).max().unwrap_or_default();
+        let all = [self.epsilon, self.successor, other].into_iter().filter(counts);
+        let largest = all.clone().max().unwrap_or_default();
+        let later = all.filter(|it| it.1 > largest.1).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)));
+        (self.epsilon, self.successor) = (largest, later.unwrap_or_default());
     }
 }
 
@@ -72,7 +78,10 @@ mod tests {
         slow.receive(broken, now);
         assert_eq!([slow.tick(now), slow.tick(now)], [sent.next(), sent.next().next()]);
         assert_eq!(slow.largest_epsilon(), Duration::from_millis(60));
-        slow.tick(around(20_000, 1));
+        slow.tick(around(11_000, 30));
+        slow.tick(around(11_200, 1));
+        assert_eq!(slow.largest_epsilon(), Duration::from_millis(30));
+        slow.tick(around(22_000, 1));
         assert_eq!(slow.largest_epsilon(), Duration::from_millis(1));
     }
 }
