@@ -156,9 +156,16 @@ impl Bound {
         &self.parts[self.main].kind
     }
 
-    /// Whether it scans a table, or calls a function that might.
+    /// Whether it scans a table, looks for conflicts without locks, or calls a function that might.
     pub(crate) fn may_read(&self) -> bool {
-        self.effects.scans > 0 || self.effects.routines.iter().any(|it| it.is_function())
+        let skips_conflicts = |part: &Part| {
+            let BoundKind::Write(write) = &part.kind else { return false };
+            let Action::Insert(insertion) = &write.action else { return false };
+            insertion.on_conflict.as_ref().is_some_and(|it| it.update.is_none())
+        };
+        self.effects.scans > 0
+            || self.parts.iter().any(skips_conflicts)
+            || self.effects.routines.iter().any(|it| it.is_function())
     }
 
     /// See [`Part::subqueries`].

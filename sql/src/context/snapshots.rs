@@ -17,7 +17,8 @@ use crate::exec::scan::Reads;
 pub(crate) struct TableUse {
     /// It scans a table, or calls a function that might.
     pub(crate) reads: bool,
-    pub(crate) writes: bool,
+    /// It may write or lock rows, and so has a transaction even outside a block.
+    pub(crate) locks: bool,
 }
 
 impl StatementContext {
@@ -29,7 +30,7 @@ impl StatementContext {
         uses: TableUse,
     ) -> Result<(), SqlError> {
         let is_repeatable = self.isolation() == Level::RepeatableRead && !self.reads_under_locks;
-        let in_transaction = uses.writes || self.block_txn().is_some();
+        let in_transaction = uses.locks || self.block_txn().is_some();
         let mut kept = None;
         if is_repeatable {
             self.renew_snapshot(in_transaction).await?;
@@ -38,12 +39,12 @@ impl StatementContext {
         for (id, mode) in locks {
             self.lock_table(*id, *mode).await?;
         }
-        if !is_repeatable {
+        if !is_repeatable && (uses.reads || uses.locks) {
             self.renew_snapshot(
                 in_transaction && uses.reads && self.isolation() < Level::Serializable,
             )
             .await?;
-            kept = (uses.reads || uses.writes).then(|| self.optimistic_snapshot()).flatten();
+            kept = self.optimistic_snapshot();
         }
         if let Some(at) = kept {
             self.keep_snapshot(at);

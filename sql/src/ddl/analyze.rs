@@ -19,7 +19,7 @@ use meridian_txn::ReadAt;
 
 use super::alter::select_from;
 use super::{lock_rows, no_table, reference, refuse_system, transaction};
-use crate::context::StatementContext;
+use crate::context::{StatementContext, TableUse};
 use crate::error_mapping::{sql_error, txn_error};
 use crate::exec::scan::Reads;
 use crate::plan::Template;
@@ -138,6 +138,7 @@ pub(super) async fn count(
     let plan = Template::new(&scope, &select_from(table, None, items.collect(), []), &[])?
         .instantiate(&scope, &[])?;
     let physical = scope.physical(&plan).await.map_err(|error| sql_error(&error))?;
+    context.begin_reads(&BTreeMap::new(), TableUse { reads: true, locks: false }).await?;
     let now = context.strong().await.map_err(|error| txn_error(&error))?;
     let now = Reads::At(ReadAt::Exact(now));
     let (execution, _) = context.execution();

@@ -209,7 +209,7 @@ async fn explain_query(
         context.use_block().await?;
     }
     context
-        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), writes: false })
+        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), locks: false })
         .await?;
     let (mut execution, mut requests) = query::execution_calling(context, routines);
     let watch = Arc::clone(execution.watch.insert(Arc::default()));

@@ -140,9 +140,8 @@ async fn try_select(
     {
         return Ok(None);
     }
-    context
-        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), writes: false })
-        .await?;
+    let uses = TableUse { reads: bound.may_read(), locks: bound.query()?.locking.clause.is_some() };
+    context.begin_reads(&bound.effects.locks, uses).await?;
     let (execution, mut requests) = execution_calling(context, routines);
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     let (Shape { columns, schema }, output) =
@@ -209,7 +208,7 @@ pub(crate) async fn evaluate(
     pg_type: PgType,
 ) -> Result<ScalarValue, SqlError> {
     let reads = !(is_literal(expr) || matches!(expr, ast::Expr::Value(_)));
-    context.begin_reads(&BTreeMap::new(), TableUse { reads, writes: false }).await?;
+    context.begin_reads(&BTreeMap::new(), TableUse { reads, locks: reads }).await?;
     let (scope, (execution, mut requests)) = (context.scope(), context.execution());
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     context.serve(&mut requests, evaluator.argument(expr, pg_type)).await

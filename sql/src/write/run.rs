@@ -178,7 +178,7 @@ async fn attempt(
     let scope = context.scope();
     let bound = call.statement.bind(&scope, call.parameters)?;
     context
-        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), writes: true })
+        .begin_reads(&bound.effects.locks, TableUse { reads: bound.may_read(), locks: true })
         .await?;
     let (mut execution, mut requests) = context.execution();
     if is_autocommit {
