@@ -137,6 +137,12 @@ impl Uncertainty {
         seen.last_key_value().map_or(Duration::ZERO, |(excess, _)| *excess)
     }
 
+    /// An upper bound on the ε that any node has announced, or need not announce.
+    #[must_use]
+    pub fn epsilon_bound(&self) -> Duration {
+        STEP + self.excess()
+    }
+
     /// What is added to a lease, and to how far in the future a timestamp may lie.
     #[must_use]
     pub fn margin(&self) -> Duration {

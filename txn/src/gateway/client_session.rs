@@ -90,6 +90,8 @@ pub struct UncertainReads {
     /// Whether a change of a locked row since the snapshot is an error, as under REPEATABLE READ.
     pub(super) is_repeatable: bool,
     pub(super) ranges: Mutex<Vec<KeyRange>>,
+    /// The timestamp to which the snapshot was last moved.
+    pub(super) moved_to: Mutex<Timestamp>,
 }
 
 /// Marks a session as running a statement until it is dropped.

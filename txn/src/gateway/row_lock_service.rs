@@ -34,7 +34,12 @@ pub(super) async fn serve(
     }
     node.check_schema(tablet, request.planned, read.hold.map_or(read.at, |_| Timestamp::MAX))?;
     let found = keys.iter().zip(before).map(|(key, old)| compare(&read, key, old, request));
-    Ok((read.grant(), found.collect::<Result<_>>()?))
+    let found: Vec<Found> = found.collect::<Result<_>>()?;
+    if first != unlocked && found.iter().any(|(_, moves)| !moves.is_empty()) {
+        // A row must not be followed if it may have moved before the statement began.
+        node.open_locked(tablet, unlocked, keys.iter().map(point).collect()).await?;
+    }
+    Ok((read.grant(), found))
 }
 
 fn compare(

@@ -20,7 +20,9 @@ use super::routing::ask_leader;
 use super::rpc::Effect;
 use super::transaction::locking::Locking;
 use super::transaction::{Transaction, new_meta};
-use crate::api::{Columns, LockMode, LockSavepoint, Result, TxnError, TxnLock, UncertaintyLimit};
+use crate::api::{
+    Columns, LockMode, LockSavepoint, Result, TxnError, TxnLock, TxnMeta, UncertaintyLimit,
+};
 use crate::sync::lock;
 
 /// A snapshot at which this many ranges were read no longer moves.
@@ -36,6 +38,7 @@ impl UncertainReads {
             session: Arc::downgrade(session),
             is_repeatable,
             ranges: Mutex::default(),
+            moved_to: Mutex::default(),
         })));
     }
 
@@ -44,27 +47,16 @@ impl UncertainReads {
     #[must_use]
     pub fn request(&self, at: Timestamp, ranges: &[KeyRange], own: Option<TxnLock>) -> TxnLock {
         self.record(ranges.iter().cloned());
-        TxnLock { uncertainty: Some(self.limit), ..own.unwrap_or_else(|| self.plain_request(at)) }
+        // An open cursor continues at the snapshot to which its transaction has moved.
+        let at = at.max(*lock(&self.moved_to));
+        let request = own.unwrap_or_else(|| snapshot_request(self.reader, at));
+        TxnLock { uncertainty: Some(self.limit), snapshot: Some(at), ..request }
     }
 
     pub(super) fn record(&self, ranges: impl Iterator<Item = KeyRange>) {
         let mut all = lock(&self.ranges);
         let room = MAX_RANGES - all.len();
         all.extend(ranges.take(room));
-    }
-
-    fn plain_request(&self, at: Timestamp) -> TxnLock {
-        TxnLock {
-            meta: self.reader,
-            mode: LockMode::NONE,
-            savepoint: LockSavepoint::default(),
-            is_restorable: false,
-            needs_row: false,
-            held: None,
-            wait: Duration::ZERO,
-            snapshot: Some(at),
-            uncertainty: None,
-        }
     }
 
     /// Turns a leader's refusal into a conflict, and tells the session [where to restart](ClientSession::restart_at).
@@ -99,25 +91,50 @@ impl UncertainReads {
             return Ok(false);
         }
         let earlier: Vec<_> = lock(&self.ranges).iter().take(position).cloned().collect();
-        let mut by_tablet: BTreeMap<TabletId, Vec<KeyRange>> = BTreeMap::new();
-        for range in earlier {
-            for tablet in node.tablets(&range).await? {
-                by_tablet.entry(tablet.id).or_default().push(range.intersect(&tablet.range));
-            }
-        }
-        let checks = by_tablet.into_iter().map(|(tablet, ranges)| async move {
-            let own = txn.and_then(|txn| txn.request_snapshot(tablet, to));
-            let lock = own.as_ref().map_or_else(|| self.plain_request(to), Locking::lock);
-            let request = Request::Refresh { tablet, lock, ranges, from };
-            ask_leader::<bool>(node, tablet, request, Effect::Repeatable).await
-        });
-        let is_unchanged =
-            mutants::is("restart-without-refresh") || !try_join_all(checks).await?.contains(&false);
+        let is_unchanged = mutants::is("restart-without-refresh")
+            || are_unchanged(node, txn, earlier, (from, to)).await?;
         if is_unchanged {
             lock(&self.ranges).truncate(position);
+            *lock(&self.moved_to) = to;
         }
         Ok(is_unchanged)
     }
+}
+
+fn snapshot_request(meta: TxnMeta, at: Timestamp) -> TxnLock {
+    TxnLock {
+        meta,
+        mode: LockMode::NONE,
+        savepoint: LockSavepoint::default(),
+        is_restorable: false,
+        needs_row: false,
+        held: None,
+        wait: Duration::ZERO,
+        snapshot: Some(at),
+        uncertainty: None,
+    }
+}
+
+/// Whether ranges are the same at `from` and at `to`. `txn` is the reader's, if it may hold locks.
+pub(crate) async fn are_unchanged(
+    node: &Node,
+    txn: Option<&Transaction>,
+    ranges: Vec<KeyRange>,
+    (from, to): (Timestamp, Timestamp),
+) -> Result<bool> {
+    let mut by_tablet: BTreeMap<TabletId, Vec<KeyRange>> = BTreeMap::new();
+    for range in ranges {
+        for tablet in node.tablets(&range).await? {
+            by_tablet.entry(tablet.id).or_default().push(range.intersect(&tablet.range));
+        }
+    }
+    let checks = by_tablet.into_iter().map(|(tablet, ranges)| async move {
+        let own = txn.and_then(|txn| txn.request_snapshot(tablet, to));
+        let lock = own.as_ref().map_or_else(|| snapshot_request(new_meta(node), to), Locking::lock);
+        let request = Request::Refresh { tablet, lock, ranges, from };
+        ask_leader::<bool>(node, tablet, request, Effect::Repeatable).await
+    });
+    Ok(!try_join_all(checks).await?.contains(&false))
 }
 
 /// At a tablet's leader: whether ranges are the same at `from` and at the snapshot of `lock`.

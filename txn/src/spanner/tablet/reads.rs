@@ -109,7 +109,7 @@ pub(crate) async fn snapshot(
     // Check that the leader lease covers the present and the read timestamp. If so, no later leader
     // has written yet, and none will write at or below that timestamp.
     leader.term.reserve(at.max(promised)).await?;
-    let limit = request.and_then(|it| uncertain_versions::limit(context, it.uncertainty?, at));
+    let limit = request.and_then(|it| uncertain_versions::limit(&leader, it.uncertainty?, at));
     let uncertain = uncertain_versions::in_doubt(&leader, ranges, limit);
     await_safe_time(&leader, ranges, (at, uncertain), request.map(|it| it.meta)).await?;
     let snapshot = leader.view(ranges)?;

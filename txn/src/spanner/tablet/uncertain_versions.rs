@@ -5,19 +5,17 @@ use std::collections::BTreeSet;
 use meridian_storage::{DataSnapshot, KeyRange};
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
-use super::context::TabletContext;
 use crate::api::{Result, TxnError, TxnId, UncertaintyLimit};
 use crate::failpoints;
 use crate::spanner::leader::Leader;
 
 /// The limit of a read at `at`, unless the read has reached it. The leader may know of a larger ε than
-/// the gateway did.
-pub(super) fn limit(
-    context: &TabletContext,
-    given: UncertaintyLimit,
-    at: Timestamp,
-) -> Option<Timestamp> {
-    Some(given.limit.max(given.began.plus(context.policies.other.lead()?))).filter(|it| *it > at)
+/// the gateway did, but not of the ε behind an earlier leader's writes.
+pub(super) fn limit(leader: &Leader, given: UncertaintyLimit, at: Timestamp) -> Option<Timestamp> {
+    let own = given.began.plus(leader.context.policies.other.lead()?);
+    let announced = given.began.plus(leader.context.uncertainty.epsilon_bound());
+    let inherited = leader.timestamps.inherited.min(announced);
+    Some(given.limit.max(own).max(inherited)).filter(|it| *it > at)
 }
 
 /// The transactions in doubt that may have been acknowledged with a timestamp up to the limit.
