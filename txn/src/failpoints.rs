@@ -36,6 +36,8 @@ meridian_truetime::points! {
     STALE: "a replica serves a read in the past by itself",
     LEASED: "a replica serves a read under a read lease",
     RELOCKED: "a transaction locks what it has read under a read lease",
+    LOGS_VOTE: "a participant of a parallel commit has pinned its locks",
+    AWAITS_GATEWAY: "a participant leaves a parallel commit to its gateway",
     VOTES_LOGGED: "a gateway has all votes of a parallel commit",
     RECOVERS: "a coordinator recovers a parallel commit from its votes",
     VOTE_BARRED: "a participant has logged that it will not vote",

@@ -16,7 +16,8 @@ use crate::tablets::map::SYSTEM_TABLET;
 pub(super) fn read_set(txn: &Transaction) -> Change {
     let at = txn.snapshot().unwrap_or_default();
     let state = txn.state();
-    let (ranges, columns) = state.read.ranges.lock().iter().cloned().unzip();
+    let (ranges, columns) =
+        state.read.ranges.lock().iter().map(|(range, mode)| (range.clone(), mode.reads)).unzip();
     let planned = state.schema.iter().filter(|(it, _)| !state.read.raised.contains_key(it));
     Change {
         reads: ReadSet { at, keys: Vec::new(), ranges },

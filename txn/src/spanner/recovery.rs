@@ -4,7 +4,7 @@
 //! |---|---|
 //! | locks of a gateway that sends no heartbeats | releases them, unless the transaction is committing |
 //! | a transaction that stays in doubt | asks its coordinator for the outcome |
-//! | an undecided commit that has expired, or blocks an older transaction under wound-wait | aborts it, or asks its coordinator to |
+//! | an undecided commit that has expired, has lost its gateway, or blocks an older transaction under wound-wait | aborts it, or asks its coordinator to |
 //! | a commit that not all participants have acknowledged | notifies them again |
 //! | staged writes without locks; decisions past their retention | deletes them |
 
@@ -24,6 +24,7 @@ use super::leader::Leader;
 use super::requests::Request;
 use super::tablet::handle::Tablet;
 use crate::api::{CommitProtocol, TxnError, TxnId};
+use crate::failpoints;
 use crate::gateway::{Node, tablet_map, tick_after};
 
 /// How often a gateway sends heartbeats for its transactions.
@@ -74,6 +75,13 @@ fn tick(node: &Arc<Node>, tablet: &Tablet, leader: &Arc<Leader>) {
     let mut abandoned = tablet.machine().staged();
     one_entry::recovery::tick(leader, now);
     leader.locks.release_silent(now, HEARTBEAT_TIMEOUT);
+    // A gateway may have failed before it asked all participants.
+    for txn in leader.coordinator.with(|it| it.overdue(now, HEARTBEAT_TIMEOUT)) {
+        if !leader.locks.is_alive(txn, now, HEARTBEAT_TIMEOUT) {
+            let refusal = (Err(TxnError::Conflict), None);
+            leader.coordinator.step(|it| it.on_vote(txn, tablet.id(), refusal, now));
+        }
+    }
     let wounded = BTreeSet::from_iter(leader.locks.take_wound_requests());
     for txn in &wounded {
         leader.coordinator.step(|it| it.wound(*txn));
@@ -92,10 +100,12 @@ fn tick(node: &Arc<Node>, tablet: &Tablet, leader: &Arc<Leader>) {
             Query::Wound(txn, tablet) => {
                 rpc::send_detached(node, tablet, Request::Wound { tablet, txn });
             }
-            // Recovery would abort a parallel commit that only waits for a lock elsewhere.
+            // Recovery would abort a parallel commit that only waits for a lock elsewhere. A delay at the
+            // failpoint stands for late heartbeats.
             Query::Status(txn, _)
                 if leader.locks.is_alive(txn, now, 2 * HEARTBEAT_INTERVAL)
-                    && parallel::recovery::is_collecting(leader, txn) => {}
+                    && parallel::recovery::is_collecting(leader, txn)
+                    && env.pass(failpoints::AWAITS_GATEWAY).is_none() => {}
             Query::Status(txn, anchor) => {
                 env.spawn(resolve_in_doubt(Arc::clone(node), tablet.clone(), txn, anchor));
             }

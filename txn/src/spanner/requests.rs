@@ -218,6 +218,11 @@ pub(crate) enum Request {
         txn: TxnId,
         expires: Timestamp,
     },
+    /// To a participant of two-phase commit: report whether it still knows of the transaction.
+    CheckPrepare {
+        tablet: TabletId,
+        txn: TxnId,
+    },
 }
 
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.

@@ -69,11 +69,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             leader.coordinator.step(|it| it.on_contention(txn, contention, node.env().moment()));
             answer(Ok(()))
         }
-        Request::Cancel { tablet, txn } => {
-            let leader = leader(node, tablet).await?;
-            answer(Ok(
-                leader.cancel(txn) || Box::pin(parallel::recovery::cancel(&leader, txn)).await?
-            ))
+        Request::Cancel { tablet, txn } => answer(Ok(leader(node, tablet).await?.cancel(txn))),
+        Request::CheckPrepare { tablet, txn } => {
+            answer(Ok(prepare::is_known(&*leader(node, tablet).await?, txn)))
         }
         Request::Release { tablet, txn, held, at } => {
             answer(read_only::release(&*leader(node, tablet).await?, txn, held, at).await)

@@ -7,8 +7,8 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, LockMode,
-    Mode, OwnWrites, Row, RowLock, Savepoint, TxnError, Visits, Wait,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, Columns, CommitPath, CommitReport,
+    LockMode, Mode, OwnWrites, Row, RowLock, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::{ClusterTablets, keyed};
@@ -41,7 +41,7 @@ impl ClusterTransaction {
                 self.inner.check_leased_reads().await?;
                 return Ok(read);
             }
-            let noted = &self.inner.read_ranges().map(|it| it.of_columns(mode.reads()));
+            let noted = &self.inner.read_ranges_in(mode);
             let read = |access| {
                 let fragment = Fragment { access, ..fragment.clone() };
                 async move {
@@ -243,7 +243,7 @@ impl Transaction for ClusterTransaction {
             keyed::Request::for_update(tablet, planned, key.clone(), access)
                 .at_leader(&self.tablets.node)
         };
-        let noted = self.inner.read_ranges();
+        let noted = self.inner.read_ranges_in(LockMode::new(Some(mode), Columns::ALL));
         let (read, row) =
             self.under_lock(tablet, std::slice::from_ref(key), mode.into(), wait, read).await?;
         if let Some(noted) = noted {

@@ -7,8 +7,8 @@ use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 
 use super::Transaction;
-use super::state::GrantedLocks;
-use crate::api::{Columns, ConcurrencyMethod, LockMode, LockSavepoint, Protocol, Result, TxnError};
+use super::state::{GrantedLocks, Wait};
+use crate::api::{ConcurrencyMethod, LockMode, LockSavepoint, Protocol, Result, TxnError};
 
 /// After this many failed attempts a transaction uses locks, so that it cannot starve.
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
@@ -39,7 +39,7 @@ impl Transaction {
     }
 
     /// The snapshot and the reads that still need validation, if the transaction is or was optimistic.
-    pub(crate) fn unlocked_reads(&self) -> Option<(Timestamp, Vec<(KeyRange, Columns)>)> {
+    pub(crate) fn unlocked_reads(&self) -> Option<(Timestamp, Vec<(KeyRange, LockMode)>)> {
         let state = self.state();
         let at = state
             .read
@@ -56,9 +56,9 @@ impl Transaction {
     pub async fn use_locks(&self) -> Result<()> {
         self.is_optimistic.store(false, Ordering::Relaxed);
         let Some((at, reads)) = self.unlocked_reads() else { return Ok(()) };
-        let locks = reads.iter().map(|(range, columns)| GrantedLocks {
+        let locks = reads.iter().map(|(range, mode)| GrantedLocks {
             ranges: vec![range.clone()],
-            mode: LockMode::new(None, *columns),
+            mode: *mode,
             savepoint: LockSavepoint::default(),
             at,
         });
@@ -88,7 +88,9 @@ impl Transaction {
             let is_large = has_spilled || state.writes.size() > self.node.chunk_bytes;
             (state.writes.changes().is_empty(), is_large, state.read.marks_rows)
         };
-        if !was_optimistic || is_large || is_read_only && marks_rows {
+        // A participant waits for locks until the commit expires, whatever the lock timeout.
+        let has_timeout = !is_read_only && self.state().wait != Wait::Forever;
+        if !was_optimistic || is_large || has_timeout || is_read_only && marks_rows {
             return self.use_locks().await;
         }
         if is_read_only {

@@ -49,8 +49,8 @@ impl Transaction {
         self.limit_read_set().await?;
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
         let own = self.own_writes();
-        if let Some(read) = self.read_ranges() {
-            read.of_columns(mode.reads).add(keys.iter().map(|key| KeyRange::point(key.clone())));
+        if let Some(read) = self.read_ranges_in(mode) {
+            read.add(keys.iter().map(|key| KeyRange::point(key.clone())));
         }
         // A written row is locked already, but not necessarily against foreign key checks.
         let upgrades = mode == RowLock::Update.into();

@@ -95,7 +95,7 @@ impl Transaction {
             let first = tablet_of(&self.node, &keys[0]).await?;
             let keys = &keys[..keys.iter().take_while(|key| first.range.contains(key)).count()];
             let (tablet, mut locking) = (first.id, self.request_locks(first.id, rows.mode, wait)?);
-            let validated = self.read_ranges().filter(|_| rows.mode != LockMode::NONE);
+            let validated = self.read_ranges_in(rows.mode).filter(|_| rows.mode != LockMode::NONE);
             let point = |key: &Vec<u8>| KeyRange::point(key.clone());
             uncertain.iter().for_each(|it| it.record(keys.iter().map(point)));
             let request = |lock| Request::LockRows {
@@ -112,7 +112,7 @@ impl Transaction {
                         .filter(|(_, it)| !matches!(it.0, LockedRow::Absent | LockedRow::Deleted))
                         .map(|(key, _)| point(key));
                     if let Some(validated) = validated {
-                        validated.of_columns(rows.mode.reads).add(present);
+                        validated.add(present);
                     } else if epoch.is_some() {
                         locking.cover(present);
                         self.granted(&locking, at, epoch)?;

@@ -66,6 +66,8 @@ pub(crate) struct State {
     pub(super) has_conflict: bool,
     /// The tablet to which the commit request was sent.
     pub(crate) commit_sent_to: Option<TabletId>,
+    /// The key by which the coordinator of a parallel commit is found, once votes are requested.
+    pub(crate) parallel_anchor: Option<Vec<u8>>,
     /// The total time spent waiting for locks.
     pub(crate) lock_wait: Duration,
     /// The request statistics since the last call of `Transaction::take_visits`.
@@ -110,25 +112,19 @@ impl State {
 /// A shared handle to the read set of a transaction that takes no locks.
 #[derive(Clone, Debug, Default)]
 pub struct ReadRanges {
-    pub(super) all: Arc<Mutex<BTreeSet<(KeyRange, Columns)>>>,
-    /// The columns of the ranges that are added through this handle, unless they are whole rows.
-    columns: Option<Columns>,
+    pub(super) all: Arc<Mutex<BTreeSet<(KeyRange, LockMode)>>>,
+    /// The mode of the ranges that are added through this handle. By default they are reads of whole rows.
+    pub(super) mode: Option<LockMode>,
 }
 
 impl ReadRanges {
     /// Adds ranges to the read set.
     pub fn add(&self, ranges: impl IntoIterator<Item = KeyRange>) {
-        let columns = self.columns.unwrap_or(Columns::ALL);
-        self.lock().extend(ranges.into_iter().map(|range| (range, columns)));
+        let mode = self.mode.unwrap_or(LockMode::new(None, Columns::ALL));
+        self.lock().extend(ranges.into_iter().map(|range| (range, mode)));
     }
 
-    /// A handle for a read that uses only these columns.
-    #[must_use]
-    pub fn of_columns(self, columns: Columns) -> Self {
-        Self { columns: Some(columns), ..self }
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<(KeyRange, Columns)>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<(KeyRange, LockMode)>> {
         lock(&self.all)
     }
 }

@@ -12,7 +12,7 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::Transaction;
 use super::state::ReadRanges;
-use crate::api::{CommitProtocol, Computed, ConflictCause, Result, TxnError};
+use crate::api::{CommitProtocol, Computed, ConflictCause, LockMode, Result, TxnError};
 use crate::gateway::Node;
 
 impl Transaction {
@@ -50,6 +50,13 @@ impl Transaction {
     #[must_use]
     pub fn read_ranges(&self) -> Option<ReadRanges> {
         self.concurrency().snapshot().map(|_| self.state().read.ranges.clone())
+    }
+
+    /// As [`Self::read_ranges`], for a read in this mode. An optimistic commit takes its row lock.
+    #[must_use]
+    pub fn read_ranges_in(&self, mode: LockMode) -> Option<ReadRanges> {
+        let mode = LockMode::new(mode.row.filter(|_| self.is_optimistic()), mode.reads);
+        Some(ReadRanges { mode: Some(mode), ..self.read_ranges()? })
     }
 
     /// Records that a read of `tablet`, sent at `asked`, has been answered. Under Calvin, if this

@@ -29,7 +29,7 @@ use crate::spanner::catalog::extension::commit_in_windows;
 use crate::spanner::catalog::holder::Pin;
 use crate::spanner::leased_reads;
 use crate::spanner::optimistic::ReadCheck;
-use crate::spanner::optimistic::gateway::divide_reads;
+use crate::spanner::optimistic::gateway::{are_reads_current, divide_reads};
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -85,9 +85,14 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         {
             Err(ConflictCause::WriteConflict.into_error())
         }
+        Err(duplicate @ TxnError::DuplicateKey { .. })
+            if is_validated && participants.len() > 1 =>
+        {
+            let is_real = Box::pin(are_reads_current(txn)).await;
+            Err(if is_real { duplicate } else { ConflictCause::ReadValidation.into_error() })
+        }
         Ok(committed) if changes_catalog(txn) => {
-            // A snapshot does not check whether its catalog is uncertain.
-            policies.await_everywhere(committed.at).await;
+            policies.await_catalog_change(committed.at).await;
             Ok(committed)
         }
         outcome => outcome,
@@ -220,6 +225,11 @@ fn parts(
 /// Tries to abort a commit in progress, and returns true if the transaction is certain not to
 /// commit.
 pub(crate) async fn cancel(txn: &Transaction) -> bool {
+    let anchor = txn.state().parallel_anchor.clone();
+    if let Some(anchor) = anchor {
+        let canceled = Box::pin(parallel::gateway::cancel(txn, &anchor));
+        return txn.node.env().timeout(CANCEL_TIMEOUT, canceled).await.unwrap_or(false);
+    }
     let asked = txn.state().commit_sent_to;
     if let Some(tablet) = asked {
         let request = Request::Cancel { tablet, txn: txn.id() };

@@ -11,6 +11,7 @@ use super::ReadCheck;
 use crate::api::Result;
 use crate::gateway::engine::ConcurrencyControl;
 use crate::gateway::transaction::Transaction;
+use crate::gateway::uncertain_reads::are_unchanged;
 
 pub(crate) struct Optimistic(pub(crate) Arc<dyn TrueTime>);
 
@@ -36,13 +37,22 @@ impl ConcurrencyControl for Optimistic {
 pub(crate) async fn divide_reads(txn: &Transaction) -> Result<BTreeMap<TabletId, ReadCheck>> {
     let mut checks = BTreeMap::new();
     let Some((snapshot, ranges)) = txn.unlocked_reads() else { return Ok(checks) };
-    for (range, columns) in ranges {
+    for (range, mode) in ranges {
         for tablet in txn.node.tablets(&range).await? {
             txn.held.enlist(tablet.id);
             let check =
                 checks.entry(tablet.id).or_insert(ReadCheck { snapshot, ranges: Vec::new() });
-            check.ranges.push((range.intersect(&tablet.range), columns));
+            check.ranges.push((range.intersect(&tablet.range), mode));
         }
     }
     Ok(checks)
+}
+
+/// Whether the reads of a failed commit are known to be current. One tablet may have refused a key that
+/// was computed from an outdated row of another.
+pub(crate) async fn are_reads_current(txn: &Transaction) -> bool {
+    let Some((snapshot, reads)) = txn.unlocked_reads() else { return true };
+    let ranges = reads.into_iter().map(|(range, _)| range).collect();
+    let now = txn.node.clock().now().latest.max(snapshot);
+    are_unchanged(&txn.node, None, ranges, (snapshot, now)).await == Ok(true)
 }

@@ -4,7 +4,7 @@ use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use super::ReadCheck;
-use crate::api::{Columns, ConflictCause, LockEpoch, LockMode, Mutation, Result, RowLock, TxnMeta};
+use crate::api::{ConflictCause, LockEpoch, LockMode, Mutation, Result, RowLock, TxnMeta};
 use crate::failpoints;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::locks::write_locks;
@@ -21,9 +21,9 @@ pub(crate) async fn lock_and_validate(
 ) -> Result<LockEpoch> {
     // Written rows come first, so that two writers of a row do not both get its read lock.
     let written = write_locks(mutations).into_iter().map(|it| Claim::new(it, RowLock::NoKeyUpdate));
-    let read = reads.ranges.iter().map(|(range, columns)| {
-        let columns = if mutants::is("unlock-after-validation") { Columns::NONE } else { *columns };
-        Claim::new(range.clone(), LockMode::new(None, columns))
+    let read = reads.ranges.iter().map(|(range, mode)| {
+        let mode = if mutants::is("unlock-after-validation") { LockMode::NONE } else { *mode };
+        Claim::new(range.clone(), mode)
     });
     let epoch = leader.acquire(txn, held, written.chain(read).collect(), policy).await?;
     leader.context.env.work(Work::Read(reads.ranges.len() as u64)).await;
@@ -42,10 +42,10 @@ fn validate(leader: &Leader, reads: &ReadCheck, mutations: &[Mutation]) -> Resul
     machine
         .check_horizon(reads.snapshot)
         .map_err(|_| ConflictCause::ReadValidation.into_error())?;
-    for (range, columns) in &reads.ranges {
+    for (range, mode) in &reads.ranges {
         machine.check_present(range)?;
         let is_skipped = mutants::is("validate-keys-only") && !range.is_point();
-        if is_skipped || !columns.differ(&view, range, reads.snapshot, Timestamp::MAX)? {
+        if is_skipped || !mode.reads.differ(&view, range, reads.snapshot, Timestamp::MAX)? {
             continue;
         }
         let mut is_written = false;

@@ -11,13 +11,13 @@ use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::api::Columns;
+use crate::api::LockMode;
 
 /// What a transaction has read in one tablet without locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReadCheck {
     snapshot: Timestamp,
-    ranges: Vec<(KeyRange, Columns)>,
+    ranges: Vec<(KeyRange, LockMode)>,
 }
 
 impl ReadCheck {

@@ -13,6 +13,8 @@ pub(crate) struct Policies {
     commit_wait: commit_wait::CommitWait,
     /// The cluster's only policy without commit wait.
     pub(crate) other: Box<dyn TimestampPolicy>,
+    /// Whether all transactions use `other`.
+    is_cluster_wide: bool,
 }
 
 impl Policies {
@@ -29,7 +31,7 @@ impl Policies {
             Some(TimestampSource::Oracle) => Box::new(oracle::OracleClient::new(env, clock)),
             _ => Box::new(local::Local { env, clock }),
         };
-        Self { commit_wait, other }
+        Self { commit_wait, other, is_cluster_wide: fixed.is_some() }
     }
 
     /// The policy that a request or a log entry names.
@@ -42,10 +44,11 @@ impl Policies {
         self.other.lead().map(|lead| self.commit_wait.now().plus(lead))
     }
 
-    /// Waits until the snapshots of all nodes lie above an acknowledged commit.
-    pub(crate) async fn await_everywhere(&self, at: Timestamp) {
-        if let Some(lead) = self.other.lead() {
-            self.commit_wait.wait(at.plus(lead)).await;
+    /// Waits until no node can miss a change of the catalog. Catalog leases end by TrueTime, and a
+    /// snapshot does not check whether its catalog is uncertain.
+    pub(crate) async fn await_catalog_change(&self, at: Timestamp) {
+        if self.is_cluster_wide {
+            self.commit_wait.wait(at.plus(self.other.lead().unwrap_or_default())).await;
         }
     }
 }

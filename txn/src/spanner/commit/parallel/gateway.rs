@@ -17,7 +17,7 @@ use crate::gateway::transaction::state::Wait;
 use crate::spanner::catalog::holder::Pin;
 use crate::spanner::commit::two_phase::decide::abort_reason;
 use crate::spanner::commit::two_phase::gateway::{expiry, recover_outcome, take_coordinator};
-use crate::spanner::commit::two_phase::messages::Part;
+use crate::spanner::commit::two_phase::messages::{Anchor, Part, TxnStatus};
 use crate::spanner::commit::{one_entry, rpc};
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
@@ -68,7 +68,7 @@ async fn commit_below(
         (first.tablet, expiry(node), node.spanner().timestamps.of(protocol));
     let (lowest, epsilon, began) =
         (policy.now().max(txn.seen().next()), node.clock().now().epsilon(), env.moment());
-    txn.state().commit_sent_to = Some(coordinator);
+    txn.state().parallel_anchor = Some(anchor.clone());
     let requests = [first].into_iter().chain(parts).map(|part| {
         let participants = if part.tablet == coordinator { all.clone() } else { Vec::new() };
         let proposal = LoggedVote { accepts: lowest..until, participants, protocol, expires };
@@ -118,6 +118,19 @@ async fn request_vote(txn: &Transaction, request: VoteRequest) -> Result<Voted> 
             answer => return answer.map(|(voted, _)| voted),
         }
     }
+}
+
+/// Starts recovery, which bars the missing votes, and returns whether the transaction is aborted.
+pub(crate) async fn cancel(txn: &Transaction, anchor: &Anchor) -> bool {
+    loop {
+        match rpc::check_status(&txn.node, txn.id(), anchor).await {
+            Ok(TxnStatus::Pending) => {}
+            Ok(TxnStatus::Aborted) => break,
+            Ok(TxnStatus::Committed(_)) | Err(_) => return false,
+        }
+    }
+    abort(txn, &Vec::from_iter(txn.held.requested()), TxnError::Conflict);
+    true
 }
 
 /// Tells the participants of an abort that recovery would find too.

@@ -62,12 +62,6 @@ async fn ask_for_vote(
     }
 }
 
-/// Tries to abort a parallel commit that this tablet coordinates, and returns whether it is aborted.
-pub(crate) async fn cancel(leader: &Leader, txn: TxnId) -> Result<bool> {
-    recover(leader, txn).await?;
-    Ok(decision(leader, txn)?.is_some_and(|it| it.commit.is_none()))
-}
-
 /// At a participant: the timestamps of its logged vote. `None` means that it will never vote, or that
 /// the coordinator has decided already.
 pub(crate) async fn query_vote(

@@ -50,6 +50,7 @@ async fn log_vote(
 ) -> Result<Range<Timestamp>> {
     let VoteRequest { part, coordinator, anchor, proposal } = request;
     let latch = pin_locks(leader, &part, epoch).await?;
+    leader.context.env.reach(failpoints::LOGS_VOTE).await;
     let is_logged = !(mutants::is("read-vote-not-logged") && part.mutations.is_empty());
     // A gateway with a wrong clock must not push later writes beyond the lease.
     leader.term.reserve(proposal.accepts.start).await?;

@@ -273,6 +273,12 @@ impl Coordinator {
             .is_some_and(|request| !request.is_decided)
     }
 
+    /// The transactions that are undecided after more than `limit`.
+    pub(crate) fn overdue(&self, now: Moment, limit: Duration) -> Vec<TxnId> {
+        let old = self.voting.iter().filter(|(_, voting)| now.since(voting.since) > limit);
+        old.map(|(txn, _)| *txn).filter(|txn| self.is_undecided(*txn)).collect()
+    }
+
     /// Whether this leader is processing the transaction's commit request.
     pub(crate) fn is_pending(&self, txn: TxnId) -> bool {
         self.voting.get(&txn).is_some_and(|voting| voting.request.is_some())

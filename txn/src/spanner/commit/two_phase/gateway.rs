@@ -13,6 +13,7 @@ use crate::api::{CommitKind, Committed, LockMode, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::retry::MAX_BACKOFF;
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::state::Wait;
@@ -23,6 +24,9 @@ use crate::tablets::map::SYSTEM_TABLET;
 
 /// How long after the gateway sends a commit request the coordinator may still decide to commit.
 const EXPIRY: Duration = Duration::from_secs(10);
+
+/// How often the gateway checks the participants of a commit that has not been answered.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The deadline of a commit that begins now.
 pub(crate) fn expiry(node: &Node) -> Timestamp {
@@ -101,15 +105,20 @@ pub(crate) fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Pa
     Some((parts.remove(position), anchor))
 }
 
-/// Asks a participant to prepare. If the request fails, the gateway votes to abort on the
-/// participant's behalf, so that the coordinator need not wait for the commit request to expire.
+/// Asks a participant to prepare. If the request fails or is lost with the participant's leader, the
+/// gateway votes to abort on its behalf, so that the coordinator need not wait for the expiry. That has no
+/// effect if the participant's own vote has arrived.
 async fn request_vote(txn: &Transaction, prepare: Prepare) {
-    let (by, tablet) = (prepare.part.tablet, prepare.coordinator);
-    if txn.ask::<()>(by, Request::Prepare(prepare), Effect::Repeatable).await.is_err() {
-        let ballot = (Err(TxnError::Conflict), None);
-        let vote = Request::Vote { tablet, txn: txn.id(), by, ballot };
-        let _ = rpc::send(&txn.node, tablet, vote).await;
+    let (node, by, tablet) = (&txn.node, prepare.part.tablet, prepare.coordinator);
+    let mut may_vote =
+        txn.ask::<()>(by, Request::Prepare(prepare), Effect::Repeatable).await.is_ok();
+    while may_vote {
+        node.env().sleep(CHECK_INTERVAL + node.uncertainty().allowance()).await;
+        let check = Request::CheckPrepare { tablet: by, txn: txn.id() };
+        may_vote = Box::pin(ask_leader(node, by, check, Effect::Repeatable)).await == Ok(true);
     }
+    let ballot = (Err(TxnError::Conflict), None);
+    let _ = rpc::send(node, tablet, Request::Vote { tablet, txn: txn.id(), by, ballot }).await;
 }
 
 /// Polls the coordinator after its response was lost. Returns `None` if the outcome stays unknown.

@@ -124,6 +124,11 @@ impl Participant {
         PrepareStatus::New
     }
 
+    /// Whether a transaction is being prepared, or is in doubt.
+    pub(crate) fn knows(&self, txn: TxnId) -> bool {
+        self.preparing.contains(&txn) || self.in_doubt.contains_key(&txn)
+    }
+
     /// Records that a prepare request has finished, so its vote to commit or abort may be sent.
     pub(crate) fn end_prepare(&mut self, txn: TxnId) {
         self.preparing.remove(&txn);

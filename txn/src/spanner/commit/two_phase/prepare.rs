@@ -9,7 +9,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use super::messages::{Anchor, Ballot, Interval, Part, Prepare, Prepared};
 use super::participant::{InDoubt, PrepareStatus};
-use crate::api::{LockEpoch, Result};
+use crate::api::{LockEpoch, Result, TxnId};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -46,6 +46,11 @@ pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<()> {
         let _ = rpc::send(&node, coordinator, vote).await;
     });
     Ok(())
+}
+
+/// Whether a leader has voted on a transaction, or still can.
+pub(crate) fn is_known(leader: &Leader, txn: TxnId) -> bool {
+    leader.locks.knows(txn) || leader.participant().knows(txn)
 }
 
 /// Prepares a transaction and returns its vote. A duplicate request gets the same vote, with two

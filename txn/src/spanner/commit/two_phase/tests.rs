@@ -207,6 +207,20 @@ fn scripts() {
 }
 
 #[test]
+fn the_coordinators_own_refusal_aborts_an_overdue_commit() {
+    let (mut coordinator, txn) = (Coordinator::default(), txn(Some("t1")).expect("a name"));
+    let limit = Duration::from_secs(2);
+    let late = Moment::START.plus(2 * limit);
+    assert!(coordinator.begin(txn, vec![TabletId::new(2)], at(100), Moment::START));
+    assert!(coordinator.on_locked(txn).is_none());
+    assert_eq!(coordinator.overdue(Moment::START.plus(limit), limit), []);
+    assert_eq!(coordinator.overdue(late, limit), [txn]);
+    let effect = coordinator.on_vote(txn, TabletId::new(1), (Err(TxnError::Conflict), None), late);
+    assert!(matches!(effect, Some(Effect::Abort(..))));
+    assert_eq!(coordinator.overdue(late, limit), []);
+}
+
+#[test]
 fn an_outcome_is_carried_once_and_again_by_entries_that_depend_on_it() {
     let (mut participant, txn) = (Participant::default(), txn(Some("t1")).expect("a name"));
     let in_doubt = InDoubt {
