@@ -3,11 +3,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{Either, join, select};
 use meridian_truetime::EnvironmentExt;
 use meridian_txn::failpoints::{
-    AGREED, ISSUES, PREPARE_REQUESTED, PREPARED, RECOVERS, UNCERTAIN, VALIDATED, VOTE_BARRED,
-    VOTES_LOGGED,
+    AGREED, AWAITS_GATEWAY, ISSUES, LOGS_VOTE, PREPARE_REQUESTED, PREPARED, RECOVERS, UNCERTAIN,
+    VALIDATED, VOTE_BARRED, VOTES_LOGGED,
 };
 use meridian_txn::{CommitMethod, ConcurrencyMethod, Mechanisms, TimestampSource};
 use rand::rngs::StdRng;
@@ -41,14 +41,13 @@ impl Targeted {
         if mechanisms.commit == CommitMethod::Parallel {
             // The two around the decision are twice as likely.
             points.extend([VOTES_LOGGED, AGREED].repeat(2));
-            points.extend([PREPARE_REQUESTED, PREPARED, RECOVERS, VOTE_BARRED]);
+            points.extend([PREPARE_REQUESTED, LOGS_VOTE, PREPARED, RECOVERS, VOTE_BARRED]);
         }
         points
             .extend((mechanisms.concurrency == ConcurrencyMethod::Optimistic).then_some(VALIDATED));
         points.extend((mechanisms.timestamps == TimestampSource::Hlc).then_some(UNCERTAIN));
         if mechanisms.timestamps == TimestampSource::Oracle {
             points.extend([ISSUES; 2]);
-
             for _ in 0..one_of(rng, &[0, 2, 4]) {
                 targets.push((ISSUES, one_of(rng, &[Kind::Nodes, Kind::Clocks])));
             }
@@ -93,7 +92,9 @@ impl Targeted {
                 times: 40,
             },
             _ => {
-                sim.pause(lasts).await;
+                // Recovery starts meanwhile, although the gateway is alive.
+                let recovery = sim.cluster.world().hold_next(AWAITS_GATEWAY, lasts);
+                let _ = join(sim.pause(lasts), sim.env.timeout(lasts, recovery)).await;
                 return true;
             }
         };

@@ -204,14 +204,13 @@ const ALL: &[Mutant] = &[
         .under(Kind::Crashes),
     mutant("refusal-not-logged", "a participant votes after recovery", ParallelCommit, 100)
         .with_workload("bank")
-        .with_policy(LockPolicy::WoundWait)
         .under(Kind::Pauses),
     mutant("answer-before-last-vote", "a gateway does not wait for all votes", ParallelCommit, 100)
         .with_workload("bank")
         .without_faults(),
     mutant("finish-before-decide", "votes are deleted before the decision", ParallelCommit, 100)
         .with_workload("bank")
-        .under(Kind::Crashes),
+        .under(Kind::Pauses),
     mutant("read-vote-not-logged", "a tablet that was only read logs no vote", ParallelCommit, 200)
         .with_workload("lists")
         .under(Kind::Pauses),
