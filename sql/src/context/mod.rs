@@ -59,6 +59,7 @@ use crate::plan::scope::Spent;
 use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, NamedStatements, PgCatalog, SessionInfo, SessionNumbers};
+use crate::tablets::advisory_locks::TransactionHolds;
 use crate::tablets::catalog_cache::{CatalogCache, Loaded};
 use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
@@ -119,6 +120,7 @@ pub(crate) struct StatementContext {
     retries: Option<Age>,
     /// The transaction whose commit is in progress.
     committing: Option<Arc<dyn Transaction>>,
+    pub(crate) advisory_holds: TransactionHolds,
     /// Whether it re-executes a procedure, which must give the same result on every node.
     deterministic: bool,
     /// What the settings were before the block whose commit is under way.
@@ -250,6 +252,7 @@ impl StatementContext {
             block: None,
             retries: None,
             committing: None,
+            advisory_holds: TransactionHolds::default(),
             deterministic: false,
             before: None,
             last_commit: None,

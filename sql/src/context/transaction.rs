@@ -99,8 +99,9 @@ struct Point {
     /// `None` if nothing was written before.
     at: Option<Savepoint>,
     locks: LockSavepoint,
-    /// How many table locks had been taken.
+    /// How many table locks and advisory locks had been taken.
     table_locks: usize,
+    advisory_holds: usize,
     catalog: CatalogChanges,
     read_only: bool,
     settings: Settings,
@@ -439,6 +440,7 @@ impl StatementContext {
         self.cursors.go_back_to(0);
         self.give_up_work();
         self.keep_table_locks(0);
+        self.advisory_holds.keep(0);
         if let Some(block) = self.block.take() {
             self.restore(block.settings);
         }
@@ -508,6 +510,7 @@ impl StatementContext {
             Control::Savepoint(name) => {
                 let (settings, cursors) = (self.settings.clone(), self.cursors.declared());
                 let table_locks = self.table_lock_count();
+                let advisory_holds = self.advisory_holds.held.len();
                 let block = self.block_for("SAVEPOINT")?;
                 let (at, in_cluster) = match &block.work {
                     Work::Writes(txn) => (Some(txn.savepoint()), txn.in_cluster()),
@@ -523,6 +526,7 @@ impl StatementContext {
                     at,
                     locks,
                     table_locks,
+                    advisory_holds,
                     catalog,
                     read_only,
                     settings,
@@ -594,9 +598,10 @@ impl StatementContext {
     }
 
     /// Releases the locks that were taken since the last savepoint.
-    fn unlock_since_savepoint(&self) {
+    fn unlock_since_savepoint(&mut self) {
         let point = self.block.as_ref().and_then(|block| block.savepoints.last());
         self.keep_table_locks(point.map_or(0, |it| it.table_locks));
+        self.advisory_holds.keep(point.map_or(0, |it| it.advisory_holds));
         let Some((point, txn)) = point.zip(self.block_txn().and_then(|it| it.in_cluster())) else {
             return;
         };

@@ -140,24 +140,29 @@ impl SessionHost {
         lock: &str,
         hold: Hold,
     ) -> Result<ScalarValue, SqlError> {
-        let shared = self.holdings.get_or_take(context, hold.for_transaction).await?;
+        let shared = self.holdings.get_or_take(context).await?;
         let (mut locks, timeout) = (shared.locks().await?, context.settings().lock_timeout());
-        match routine {
+        let is_granted = match routine {
             Routine::Lock(_) => {
                 let _span = Span::of(Cause::Lock);
-                locks.lock(&shared.lease, lock, hold, timeout, context.age()).await.map(|()| void())
+                locks.lock(&shared.lease, lock, hold, timeout, context.age()).await?;
+                true
             }
-            Routine::TryLock(_) => locks.try_lock(&shared.lease, lock, hold).await.map(Into::into),
+            Routine::TryLock(_) => locks.try_lock(&shared.lease, lock, hold).await?,
             _ => {
-                let held = locks.unlock(lock, hold);
+                let held = locks.unlock(&[(lock.to_owned(), hold)]);
                 locks.settle(&shared.lease).await?;
                 if !held {
                     let kind = if hold.exclusive { "ExclusiveLock" } else { "ShareLock" };
                     context.notice(Notice::warning(format!("you don't own a lock of type {kind}")));
                 }
-                Ok(held.into())
+                return Ok(held.into());
             }
+        };
+        if is_granted && hold.for_transaction {
+            context.advisory_holds.held.push((lock.to_owned(), hold));
         }
+        Ok(if matches!(routine, Routine::Lock(_)) { void() } else { is_granted.into() })
     }
 }
 

@@ -15,7 +15,7 @@ use super::Session;
 use crate::context::StatementContext;
 use crate::ddl::temporary::drop_schema;
 use crate::plan::Resources;
-use crate::tablets::advisory_locks::AdvisoryLocks;
+use crate::tablets::advisory_locks::{AdvisoryLocks, Hold};
 use crate::tablets::lease::{Lease, RENEWAL};
 
 /// A session's holdings, once it has some.
@@ -27,16 +27,14 @@ struct Holdings {
     shared: Arc<Shared>,
     /// Wakes the task, which ends when this is dropped.
     wake: mpsc::Sender<()>,
-    /// Whether the open transaction has asked for a lock that ends with it.
-    has_transaction_locks: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) lease: Lease,
     locks: Mutex<AdvisoryLocks>,
-    /// Whoever next looks at the locks releases those of the transaction.
-    transaction_ended: AtomicBool,
+    /// The next user of `locks` releases these.
+    ended: std::sync::Mutex<Vec<(String, Hold)>>,
     has_temporary_schema: AtomicBool,
 }
 
@@ -48,10 +46,12 @@ impl Shared {
         Ok(locks)
     }
 
+    fn ended(&self) -> std::sync::MutexGuard<'_, Vec<(String, Hold)>> {
+        self.ended.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn settle(&self, locks: &mut AdvisoryLocks) -> Result<(), SqlError> {
-        if self.transaction_ended.swap(false, Ordering::Relaxed) {
-            locks.unlock_all(|hold| hold.for_transaction);
-        }
+        locks.unlock(&std::mem::take(&mut *self.ended()));
         locks.settle(&self.lease).await
     }
 
@@ -97,24 +97,21 @@ impl HoldingsSlot {
         self.lock().as_ref().map(|own| Arc::clone(&own.shared))
     }
 
-    /// Takes the lease if the session has none. `for_transaction` announces a lock that ends with the
-    /// transaction.
+    /// Takes the lease if the session has none.
     pub(super) async fn get_or_take(
         &self,
         context: &StatementContext,
-        for_transaction: bool,
     ) -> Result<Arc<Shared>, SqlError> {
-        if let Some(own) = self.lock().as_mut() {
-            own.has_transaction_locks |= for_transaction;
-            return Ok(Arc::clone(&own.shared));
+        if let Some(shared) = self.get() {
+            return Ok(shared);
         }
         let (tablets, database) = (context.tablets(), context.database_id());
         let lease = Lease::take(tablets, context.resources().protocol, context.age()).await?;
-        let (locks, (transaction_ended, has_temporary_schema)) = (
+        let (locks, (ended, has_temporary_schema)) = (
             Mutex::new(AdvisoryLocks::new(database, context.client().cloned())),
             Default::default(),
         );
-        let shared = Arc::new(Shared { lease, locks, transaction_ended, has_temporary_schema });
+        let shared = Arc::new(Shared { lease, locks, ended, has_temporary_schema });
         let (wake, mut woken) = mpsc::channel(1);
         let (own, env, resources) =
             (Arc::clone(&shared), Arc::clone(tablets.env()), Arc::downgrade(context.resources()));
@@ -128,11 +125,7 @@ impl HoldingsSlot {
                 tracing::debug!(%error, "could not clean up after a session");
             }
         });
-        *self.lock() = Some(Holdings {
-            shared: Arc::clone(&shared),
-            wake,
-            has_transaction_locks: for_transaction,
-        });
+        *self.lock() = Some(Holdings { shared: Arc::clone(&shared), wake });
         Ok(shared)
     }
 }
@@ -143,7 +136,7 @@ impl Session {
         if self.context.temporary_schema().is_some() {
             return Ok(());
         }
-        let shared = self.host.holdings.get_or_take(&self.context, false).await?;
+        let shared = self.host.holdings.get_or_take(&self.context).await?;
         let mut own =
             StatementContext::in_database(self.context.resources(), self.context.database_id())?;
         for schema in own.refresh(Timestamp::MIN).await?.unrecorded().schemas().keys() {
@@ -181,20 +174,21 @@ impl Session {
         .detail("Its node could not reach the cluster for too long."))
     }
 
-    /// Starts to release the transaction's table and advisory locks, if it has ended. Returns
-    /// whether it had advisory locks.
+    /// Starts to release the table and advisory locks of a transaction that has ended, and the advisory
+    /// locks that a rollback or an error has ended. Returns whether there are advisory locks among them.
     pub(super) fn end_transaction_locks(&mut self) -> bool {
         if !self.context.in_block() {
             self.context.keep_table_locks(0);
+            self.context.advisory_holds.keep(0);
         }
-        let mut holdings = self.host.holdings.lock();
-        let Some(own) =
-            holdings.as_mut().filter(|own| own.has_transaction_locks && !self.context.in_block())
-        else {
+        let ended = std::mem::take(&mut self.context.advisory_holds.ended);
+        let holdings = self.host.holdings.lock();
+        let Some(own) = holdings.as_ref() else { return false };
+        // A canceled request may have written its lock's row.
+        if ended.is_empty() && own.shared.locks.try_lock().ok().is_none_or(|it| it.is_settled()) {
             return false;
-        };
-        own.has_transaction_locks = false;
-        own.shared.transaction_ended.store(true, Ordering::Relaxed);
+        }
+        own.shared.ended().extend(ended);
         // The task is awake already if this fails.
         let _ = own.wake.try_send(());
         true

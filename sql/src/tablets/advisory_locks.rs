@@ -29,6 +29,22 @@ pub(crate) struct Hold {
     pub(crate) for_transaction: bool,
 }
 
+/// The holds that end with a transaction, or with its rollback to a savepoint.
+#[derive(Debug, Default)]
+pub(crate) struct TransactionHolds {
+    /// In the order in which they were granted.
+    pub(crate) held: Vec<(String, Hold)>,
+    /// The session has yet to release these.
+    pub(crate) ended: Vec<(String, Hold)>,
+}
+
+impl TransactionHolds {
+    /// Ends all but the first `count`.
+    pub(crate) fn keep(&mut self, count: usize) {
+        self.ended.extend(self.held.drain(count.min(self.held.len())..));
+    }
+}
+
 /// The locks of one session.
 #[derive(Debug)]
 pub(crate) struct AdvisoryLocks {
@@ -47,6 +63,10 @@ impl AdvisoryLocks {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.held.is_empty()
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        self.unsettled.is_empty()
     }
 
     /// Whether the session holds a lock exclusively, if it holds it.
@@ -114,14 +134,18 @@ impl AdvisoryLocks {
         Ok(())
     }
 
-    /// Gives up one hold of a lock; false if there is none. [`Self::settle`] must follow.
-    pub(crate) fn unlock(&mut self, lock: &str, hold: Hold) -> bool {
-        let Some(count) = self.held.get_mut(lock).and_then(|holds| holds.get_mut(&hold)) else {
-            return false;
-        };
-        *count -= 1;
-        self.unlock_all(|_| false);
-        true
+    /// Gives up these holds, and returns whether it had any. [`Self::settle`] must follow.
+    pub(crate) fn unlock(&mut self, holds: &[(String, Hold)]) -> bool {
+        let mut was_held = false;
+        for (lock, hold) in holds {
+            if let Some(count) = self.held.get_mut(lock).and_then(|holds| holds.get_mut(hold)) {
+                (*count, was_held) = (count.saturating_sub(1), true);
+            }
+        }
+        if was_held {
+            self.unlock_all(|_| false);
+        }
+        was_held
     }
 
     /// Gives up all holds of a kind. [`Self::settle`] must follow.

@@ -540,7 +540,7 @@ impl Dialect for Grammar {
 
     /// ON CONFLICT may follow a select list.
     fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
-        *keyword != Keyword::ON && INNER.is_column_alias(keyword, parser)
+        !matches!(keyword, Keyword::ON | Keyword::FOR) && INNER.is_column_alias(keyword, parser)
     }
 
     fn is_custom_operator_part(&self, ch: char) -> bool {
