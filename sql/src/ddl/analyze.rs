@@ -14,7 +14,7 @@ use meridian_sql_catalog::{
     CatalogSnapshot, ColumnInfo, Statistics, TableInfo, statistics_row, statistics_row_key,
 };
 use meridian_sql_parser::build;
-use meridian_sql_types::{SqlError, SqlState};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::ReadAt;
 
 use super::alter::select_from;
@@ -111,6 +111,23 @@ pub(super) fn tables(
         tables.extend(is_own(&table).then_some(table));
     }
     Ok(tables)
+}
+
+/// Checks the names in a VACUUM or ANALYZE, and warns of the tables that it skips.
+pub(super) fn check_tables(
+    context: &mut StatementContext,
+    names: &[ast::ObjectName],
+    verb: &str,
+) -> Result<(), SqlError> {
+    for name in names {
+        if tables(context, std::slice::from_ref(name))?.is_empty() {
+            context.notice(Notice::warning(format!(
+                "skipping \"{}\" --- only table or database owner can {verb} it",
+                reference(name)?.table()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Reads the statistics of a table.

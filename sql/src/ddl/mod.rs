@@ -348,10 +348,9 @@ async fn dispatch(
             return comment::comment(context, on, text.as_deref()).await;
         }
         Task::Definition(Definition::Maintenance { vacuums, analyzes, tables }) => {
+            analyze::check_tables(context, tables, if *vacuums { "vacuum" } else { "analyze" })?;
             if *analyzes {
                 analyze::analyze(context, tables).await?;
-            } else {
-                analyze::tables(context, tables)?;
             }
             let tag = if *vacuums { "VACUUM" } else { "ANALYZE" };
             return Ok(Outcome::Done { tag: tag.to_owned() });
