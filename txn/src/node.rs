@@ -134,7 +134,7 @@ impl Node {
         let NodeOptions { timing, voters, placement, splits, calvin: sequenced, .. } = options;
         let has_other_data = if sequenced.is_some() { spanner::has_data } else { calvin::has_data };
         if has_other_data(&storage.data.snapshot()?)? {
-            return Err(another_protocol());
+            return Err(another_protocol(None));
         }
         let (policy, safeguards, sequencers) =
             (cluster.policy, cluster.safeguards, cluster.sequencers.take());
@@ -144,7 +144,7 @@ impl Node {
         let roster = roster(id, members, partitions, &storage, cluster)?;
         let known = roster.membership();
         if known.version > 0 && known.sequencers.is_empty() != sequenced.is_none() {
-            return Err(another_protocol());
+            return Err(another_protocol(None));
         }
         let default_placement = match known.version {
             0 => default_placement(voters, placement, roster.configured())?,
@@ -237,13 +237,14 @@ fn fix_timestamps(storage: &Storage, wanted: Option<TimestampSource>) -> Result<
             storage.data.commit(batch)?;
             Ok(())
         }
-        _ => Err(another_protocol()),
+        (stored, _) => Err(another_protocol(stored.as_deref())),
     }
 }
 
-fn another_protocol() -> TxnError {
+fn another_protocol(name: Option<&[u8]>) -> TxnError {
+    let name = name.map(|it| format!(": {}", String::from_utf8_lossy(it))).unwrap_or_default();
     TxnError::refused(
-        "the data belongs to a cluster with another commit protocol",
+        format!("the data belongs to a cluster with another commit protocol{name}"),
         "Whether a cluster uses `calvin`, `hlc` or `oracle` is fixed when it is created. Use another \
          data folder, or the protocol that it was created with.",
     )

@@ -194,7 +194,7 @@ impl Protocol {
         };
         Self::ALL.iter().copied().find(|it| it.mechanisms() == Some(wanted)).ok_or_else(|| {
             let names = |it: Mechanisms| [it.timestamps.name(), it.concurrency.name(), it.commit.name()].join(" + ");
-            let tested: Vec<_> = Self::ALL.iter().filter_map(|it| it.mechanisms()).map(names).collect();
+            let tested: Vec<_> = Self::ALL.iter().filter_map(|it| Some(format!("{} (protocol {})", names(it.mechanisms()?), it.name()))).collect();
             format!("{} is not supported, because no simulation covers it; the supported combinations are {}", names(wanted), tested.join(", "))
         })
     }
