@@ -33,7 +33,8 @@ impl StatementContext {
         self.committing = None;
         self.high_water.raise(txn.seen());
         let at = committed.inspect_err(|error| self.monitor.note_error(&txn_error(error)))?;
-        let (protocol, report) = (self.settings.preset(), txn.report());
+        let used = txn.in_cluster().and_then(meridian_txn::Transaction::preset);
+        let (protocol, report) = (used.unwrap_or_else(|| self.settings.preset()), txn.report());
         let path =
             txn.in_cluster().map_or(CommitKind::OneTablet, meridian_txn::Transaction::commit_kind);
         self.record_commit(at, LastCommit { protocol, path, report, ..LastCommit::default() });
@@ -74,6 +75,7 @@ impl StatementContext {
         }
         let committed = self.commit_block().await;
         self.keep_table_locks(0);
+        self.advisory_holds.keep(0);
         match committed {
             Ok(()) => self.cursors.outlive(),
             Err(_) => self.cursors.go_back_to(0),

@@ -76,6 +76,8 @@ struct State {
     conflict: Option<ConflictCause>,
     /// How many attempts have preceded `transaction`.
     failures: u32,
+    /// Whether one of them has lost its locks during its commit, for example by waiting too long.
+    has_lost_locks: bool,
     uncertain_reads: Option<Arc<UncertainReads>>,
     restart_at: Option<Timestamp>,
 }
@@ -139,6 +141,7 @@ impl ClientSession {
     pub(super) fn set_transaction(&self, TxnMeta { id, age }: TxnMeta) {
         let mut state = lock(&self.state);
         state.failures = if age.first == id { 0 } else { state.failures.saturating_add(1) };
+        state.has_lost_locks &= state.failures > 0;
         (state.transaction, state.conflict) = (Some(id), None);
     }
 
@@ -183,6 +186,14 @@ impl ClientSession {
 
     pub(super) fn set_conflict(&self, cause: ConflictCause) {
         lock(&self.state).conflict = Some(cause);
+    }
+
+    pub(super) fn set_lost_locks(&self) {
+        lock(&self.state).has_lost_locks = true;
+    }
+
+    pub(super) fn has_lost_locks(&self) -> bool {
+        lock(&self.state).has_lost_locks
     }
 
     /// Records how the session holds the advisory lock with this key, if at all.

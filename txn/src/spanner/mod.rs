@@ -42,6 +42,7 @@ use meridian_truetime::EnvironmentExt;
 use tokio::sync::mpsc;
 
 use self::catalog::holder::LeaseHolder;
+use self::commit::one_entry::recent_links::RecentLinks;
 use self::engine::{TabletCommit, TabletMaintenance, TabletReads, TwoPhaseLocking};
 use self::layout::TabletLayout;
 use self::reconfiguration::Reconfigurations;
@@ -63,6 +64,7 @@ pub(crate) struct Spanner {
     replicas: Replicas,
     safe_time: SafeTime,
     catalog: Arc<LeaseHolder>,
+    recent_links: std::sync::Mutex<RecentLinks>,
     reconfigurations: Reconfigurations,
     timestamps: Arc<Policies>,
 }
@@ -103,6 +105,7 @@ pub(crate) async fn start(
     let state = Spanner {
         replicas: Replicas::new(events),
         safe_time: SafeTime::default(),
+        recent_links: std::sync::Mutex::default(),
         catalog: Arc::new(LeaseHolder::new(parts.id, parts.clock.now().latest)),
         reconfigurations: Reconfigurations::default(),
         timestamps: Arc::new(Policies::new(protocol.fixed_timestamps(), &parts.env, &parts.clock)),

@@ -223,6 +223,12 @@ pub(crate) enum Request {
         tablet: TabletId,
         txn: TxnId,
     },
+    /// To a participant: extend its vote beyond `at`.
+    RenewVote {
+        tablet: TabletId,
+        txn: TxnId,
+        at: Timestamp,
+    },
 }
 
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.

@@ -9,7 +9,7 @@ use meridian_truetime::EnvironmentExt;
 
 use super::command::Command;
 use super::commit::two_phase::participant::Outcomes;
-use super::commit::two_phase::{decide, prepare, resolve};
+use super::commit::two_phase::{decide, prepare, renewal, resolve};
 use super::commit::{one_entry, one_phase, parallel, read_only, staged};
 use super::leader::Leader;
 use super::relock;
@@ -113,6 +113,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
             answer(oracle_leader::issue(&*leader(node, SYSTEM_TABLET).await?).await)
         }
         Request::LogVote(request) => answer(parallel::vote::start(node, request).await),
+        Request::RenewVote { tablet, txn, at } => {
+            answer(renewal::renew(&*leader(node, tablet).await?, txn, at).await)
+        }
         Request::Conclude { tablet, txn, commit } => {
             answer(parallel::decision::conclude(node.tablet(tablet)?, txn, commit).await)
         }

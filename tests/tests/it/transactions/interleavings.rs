@@ -7,6 +7,7 @@
 //! | `2: SQL` | the session `2` (or `2b`, `2c`), on node 2, runs statements that must succeed |
 //! | `2: SQL => 1,a;2,b` | they return these rows, or this SQLSTATE |
 //! | `2: SQL => 1 calvin 2` | the same, with another result under Calvin |
+//! | `2: SQL => ~text` | the result contains the text |
 //! | `2: SQL <= 64` | they take at most 64 ms |
 //! | `2& SQL` | the same in the background; the next line starts 2 s later |
 //! | `2^ SQL` | the same, but the next line starts at once |
@@ -25,6 +26,10 @@ use meridian_txn::{ConcurrencyOptions, Isolation, LockPolicy, Protocol};
 use tokio::sync::Mutex;
 
 use super::*;
+
+fn is_expected(found: &str, expected: &str) -> bool {
+    expected.strip_prefix('~').map_or(found == expected, |part| found.contains(part))
+}
 
 /// Runs one line. Returns what was wrong.
 async fn check(
@@ -51,7 +56,7 @@ async fn check(
         Err(_) => "no answer".to_owned(),
     };
     let took = env.moment().since(began).as_millis();
-    (found != expected || took > limit.parse().unwrap())
+    (!is_expected(&found, expected) || took > limit.parse().unwrap())
         .then(|| format!("{line}: got {found} after {took} ms"))
 }
 

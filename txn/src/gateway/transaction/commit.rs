@@ -87,6 +87,9 @@ async fn attempt(txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Co
         return Err(TxnError::Conflict);
     }
     let outcome = txn.node.engine.commits.commit(txn, writes, size).await;
+    if let (Err(TxnError::Conflict), Some(session)) = (&outcome, txn.active.session.get()) {
+        session.set_lost_locks();
+    }
     outcome.map_err(|error| ConflictCause::of(&error).map_or(error, |cause| txn.conflict(cause)))
 }
 

@@ -19,11 +19,18 @@ impl Transaction {
     /// Uses a protocol's concurrency control and atomic commit, instead of locks and two-phase commit. Call
     /// this after [`Self::belongs_to`], and before the first read.
     pub fn use_protocol(&self, protocol: Protocol) {
+        self.state().preset = Some(protocol);
         let Some(mechanisms) = protocol.mechanisms() else { return };
         self.state().mechanisms = mechanisms;
         let failures = self.active.session.get().map_or(0, |it| it.failures());
         let is_optimistic = protocol.is_optimistic() && failures < OPTIMISTIC_ATTEMPTS;
         self.is_optimistic.store(is_optimistic, Ordering::Relaxed);
+    }
+
+    /// The protocol that was passed to [`Self::use_protocol`].
+    #[must_use]
+    pub fn preset(&self) -> Option<Protocol> {
+        self.state().preset
     }
 
     /// Whether the transaction reads a snapshot that tablet leaders validate at its commit.

@@ -53,6 +53,12 @@ impl Transaction {
         })
     }
 
+    /// Whether this attempt or an earlier one of its session has lost locks.
+    pub(crate) fn has_lost_locks(&self) -> bool {
+        self.active.session.get().is_some_and(|it| it.has_lost_locks())
+            || self.state().restorable.as_ref().is_some_and(|it| it.losses > 0)
+    }
+
     /// Takes all locks again if a loss was noticed.
     pub(super) async fn restore_locks(&self) -> Result<()> {
         for attempt in 0.. {

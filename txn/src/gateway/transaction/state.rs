@@ -10,7 +10,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::api::{
     CatalogDependency, Columns, CommitKind, CommitReport, Leased, LockMode, LockSavepoint,
-    Mechanisms, WriteBuffer,
+    Mechanisms, Protocol, WriteBuffer,
 };
 use crate::sync::lock;
 use crate::tablets::protected_timestamps::Reading;
@@ -64,6 +64,8 @@ pub(crate) struct State {
     pub(super) restorable: Option<Restorable>,
     /// Whether a conflict with a known cause has occurred.
     pub(super) has_conflict: bool,
+    /// See `Transaction::use_protocol`.
+    pub(super) preset: Option<Protocol>,
     /// The tablet to which the commit request was sent.
     pub(crate) commit_sent_to: Option<TabletId>,
     /// The key by which the coordinator of a parallel commit is found, once votes are requested.
@@ -100,10 +102,6 @@ pub(super) struct Restorable {
 }
 
 impl State {
-    pub(crate) fn has_lost_locks(&self) -> bool {
-        self.restorable.as_ref().is_some_and(|it| it.losses > 0)
-    }
-
     pub(super) fn is_restorable(&self) -> bool {
         self.restorable.as_ref().is_some_and(|it| !it.is_disabled)
     }

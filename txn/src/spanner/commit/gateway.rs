@@ -32,6 +32,7 @@ use crate::spanner::optimistic::ReadCheck;
 use crate::spanner::optimistic::gateway::{are_reads_current, divide_reads};
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
+use crate::waits::{Cause, Span};
 
 /// How long the gateway waits for the response to a cancellation.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,8 +92,10 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
             let is_real = Box::pin(are_reads_current(txn)).await;
             Err(if is_real { duplicate } else { ConflictCause::ReadValidation.into_error() })
         }
-        Ok(committed) if changes_catalog(txn) => {
+        Ok(mut committed) if changes_catalog(txn) => {
+            let (began, _span) = (txn.node.env().moment(), Span::of(Cause::CommitWait));
             policies.await_catalog_change(committed.at).await;
+            committed.phases.wait += txn.node.env().moment().since(began);
             Ok(committed)
         }
         outcome => outcome,
@@ -106,10 +109,7 @@ fn changes_catalog(txn: &Transaction) -> bool {
 /// Whether a commit takes its write locks in a round of their own. A prepare request waits for them
 /// until the commit expires, which suits neither a lock timeout nor an attempt that follows such a wait.
 fn must_lock_first(txn: &Transaction, writes: &BTreeMap<TabletId, TabletWrites>) -> bool {
-    let is_wanted = {
-        let state = txn.state();
-        state.wait != Wait::Forever || state.has_lost_locks()
-    };
+    let is_wanted = txn.has_lost_locks() || txn.state().wait != Wait::Forever;
     // A schema change takes its locks in an order of its own.
     is_wanted
         && !changes_catalog(txn)

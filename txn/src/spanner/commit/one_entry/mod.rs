@@ -36,4 +36,5 @@ pub(super) mod gateway;
 pub(super) mod leader;
 pub(crate) mod log;
 pub(crate) mod messages;
+pub(crate) mod recent_links;
 pub(crate) mod recovery;

@@ -1,6 +1,7 @@
 //! Parallel commit at the gateway.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
@@ -14,53 +15,67 @@ use crate::failpoints;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::state::Wait;
+use crate::spanner::catalog::commit::pin_catalog;
 use crate::spanner::catalog::holder::Pin;
 use crate::spanner::commit::two_phase::decide::abort_reason;
 use crate::spanner::commit::two_phase::gateway::{expiry, recover_outcome, take_coordinator};
 use crate::spanner::commit::two_phase::messages::{Anchor, Part, TxnStatus};
+use crate::spanner::commit::two_phase::renewal;
 use crate::spanner::commit::{one_entry, rpc};
 use crate::spanner::requests::Request;
+use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::waits::{Cause, Span};
 
 /// Whether a transaction asks for parallel commit, can use it, and would otherwise wait for two rounds of
 /// replication.
 pub(crate) fn is_eligible(txn: &Transaction, parts: &[Part]) -> bool {
-    let written = || parts.iter().filter(|part| part.first_key().is_some());
-    let needs_one_entry = || {
-        let leaders: BTreeSet<_> =
-            written().map(|part| txn.node.leader_hint(part.tablet)).collect();
-        leaders.len() == 1 && one_entry::gateway::is_eligible(&txn.node, parts)
+    let is_linked = || {
+        lock(&txn.node.spanner().recent_links)
+            .record(written(parts).collect(), txn.node.env().moment())
     };
     txn.state().mechanisms.commit == CommitMethod::Parallel
         && !parts.iter().any(|it| it.large || it.alters || it.tablet == SYSTEM_TABLET)
-        && written().count() > 1
-        && !needs_one_entry()
+        && written(parts).count() > 1
+        && !(suits_one_entry(txn, parts) && is_linked())
+}
+
+fn written(parts: &[Part]) -> impl Iterator<Item = TabletId> {
+    parts.iter().filter(|part| part.first_key().is_some()).map(|part| part.tablet)
+}
+
+/// Whether one-entry commit is as fast as parallel commit, once the tablets are linked.
+fn suits_one_entry(txn: &Transaction, parts: &[Part]) -> bool {
+    let leaders: BTreeSet<_> = written(parts).map(|it| txn.node.leader_hint(it)).collect();
+    leaders.len() == 1 && one_entry::gateway::is_eligible(&txn.node, parts)
 }
 
 /// Commits at or below `max_timestamp`, and within the catalog lease if there is a `pin`.
-pub(crate) async fn commit(
-    txn: &Transaction,
+pub(crate) async fn commit<'t>(
+    txn: &'t Transaction,
     parts: Vec<Part>,
     max_timestamp: Timestamp,
-    pin: Option<Pin<'_>>,
+    pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
-    let max_timestamp = pin.as_ref().map_or(max_timestamp, |pin| pin.until().min(max_timestamp));
-    let outcome = commit_below(txn, parts, max_timestamp).await;
-    if let Some(pin) = pin {
+    let mut pins = Vec::from_iter(pin);
+    let outcome = commit_pinned(txn, parts, max_timestamp, &mut pins).await;
+    for pin in pins {
         pin.end(&outcome);
     }
     outcome
 }
 
-async fn commit_below(
-    txn: &Transaction,
+async fn commit_pinned<'t>(
+    txn: &'t Transaction,
     mut parts: Vec<Part>,
-    until: Timestamp,
+    max_timestamp: Timestamp,
+    pins: &mut Vec<Pin<'t>>,
 ) -> Result<Committed> {
+    let until = pins.iter().map(Pin::until).fold(max_timestamp, Timestamp::min);
     let (node, env, protocol) = (&txn.node, txn.node.env(), txn.protocol);
     env.reach(failpoints::COMMITS).await;
     let all: Vec<_> = parts.iter().map(|part| part.tablet).collect();
+    let links = suits_one_entry(txn, &parts);
     let Some((first, anchor)) = take_coordinator(node, &mut parts) else {
         return Err(TxnError::Internal("a parallel commit has no writes".to_owned()));
     };
@@ -72,10 +87,13 @@ async fn commit_below(
     let requests = [first].into_iter().chain(parts).map(|part| {
         let participants = if part.tablet == coordinator { all.clone() } else { Vec::new() };
         let proposal = LoggedVote { accepts: lowest..until, participants, protocol, expires };
-        request_vote(txn, VoteRequest { part, coordinator, anchor: anchor.clone(), proposal })
+        request_vote(
+            txn,
+            VoteRequest { part, coordinator, anchor: anchor.clone(), proposal, links },
+        )
     });
     let needed = all.len() - usize::from(mutants::is("answer-before-last-vote"));
-    let (votes, lock_waits): (Vec<_>, Vec<Duration>) =
+    let (votes, lock_waits): (Vec<Range<Timestamp>>, Vec<Duration>) =
         match requests.collect::<FuturesUnordered<_>>().take(needed).try_collect().await {
             Ok(votes) => votes,
             Err(unknown @ TxnError::Unknown { .. }) => {
@@ -83,19 +101,26 @@ async fn commit_below(
             }
             Err(refusal) => return Err(abort(txn, &all, abort_reason(refusal))),
         };
-    let Some(at) = outcome(votes) else {
-        env.note(failpoints::LATE);
-        return Err(abort(txn, &all, TxnError::Conflict));
+    let conclude = |at| Request::Conclude { tablet: coordinator, txn: txn.id(), commit: Some(at) };
+    let at = if let Some(at) = outcome(votes.iter().cloned()) {
+        // The transaction is implicitly committed.
+        let (sender, decision) = (node.clone(), conclude(at));
+        env.spawn(async move {
+            sender.env().reach(failpoints::VOTES_LOGGED).await;
+            // If this fails, the participants start recovery.
+            let _ = rpc::send(&sender, coordinator, decision).await;
+        });
+        at
+    } else {
+        // Recovery would abort, so only the first decision in the coordinator's log counts.
+        txn.commit_after(votes.iter().map(|it| it.start).fold(lowest, Timestamp::max));
+        let at = Box::pin(renew(txn, &all, max_timestamp, pins))
+            .await
+            .map_err(|error| abort(txn, &all, abort_reason(error)))?;
+        let _ = rpc::send(node, coordinator, conclude(at)).await;
+        let unknown = || TxnError::Unknown { reason: "the coordinator does not answer".to_owned() };
+        recover_outcome(txn, &anchor, expires).await?.ok_or_else(unknown)?.at
     };
-
-    // The transaction is implicitly committed.
-    let (sender, decision) =
-        (node.clone(), Request::Conclude { tablet: coordinator, txn: txn.id(), commit: Some(at) });
-    env.spawn(async move {
-        sender.env().reach(failpoints::VOTES_LOGGED).await;
-        // If this fails, the participants start recovery.
-        let _ = rpc::send(&sender, coordinator, decision).await;
-    });
     let (voted, _span) = (env.moment(), Span::of(Cause::CommitWait));
     policy.wait(at).await;
     txn.waited(lock_waits.into_iter().sum());
@@ -105,6 +130,23 @@ async fn commit_below(
         ..Phases::default()
     };
     Ok(Committed { epsilon: Some(epsilon), phases, ..Committed::untimed(at) })
+}
+
+/// Extends the catalog lease and the votes to a timestamp above all that the transaction has seen.
+async fn renew<'t>(
+    txn: &'t Transaction,
+    participants: &[TabletId],
+    max_timestamp: Timestamp,
+    pins: &mut Vec<Pin<'t>>,
+) -> Result<Timestamp> {
+    if !pins.is_empty() {
+        pins.push(pin_catalog(txn).await?.ok_or(TxnError::Conflict)?);
+    }
+    let at = txn.seen().next();
+    if at > max_timestamp {
+        return Err(TxnError::Conflict);
+    }
+    renewal::request(&txn.node, txn.id(), participants, at).await.map(|_| at)
 }
 
 /// Repeats a request while the participant waits for locks. After any error but an unknown outcome, the

@@ -19,6 +19,8 @@ pub(crate) struct VoteRequest {
     pub(crate) anchor: Anchor,
     /// The vote that the gateway proposes. The participant narrows its timestamps.
     pub(crate) proposal: LoggedVote,
+    /// Whether the vote links a written tablet to the coordinator, for later one-entry commits.
+    pub(crate) links: bool,
 }
 
 /// Everything that recovery needs from a participant.

@@ -11,7 +11,8 @@ use crate::api::{LockEpoch, Result, TxnError, TxnId, decode};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
-use crate::spanner::commit::two_phase::messages::{Part, Prepared};
+use crate::spanner::commit::one_entry::leader::{Durability, choose_durability};
+use crate::spanner::commit::two_phase::messages::{Interval, Part, Prepared};
 use crate::spanner::commit::two_phase::participant::PrepareStatus;
 use crate::spanner::commit::two_phase::prepare::{enter_doubt, pin_locks, vote_expiry};
 use crate::spanner::leader::Leader;
@@ -48,10 +49,14 @@ async fn log_vote(
     request: VoteRequest,
     epoch: LockEpoch,
 ) -> Result<Range<Timestamp>> {
-    let VoteRequest { part, coordinator, anchor, proposal } = request;
+    let VoteRequest { part, coordinator, anchor, proposal, links } = request;
     let latch = pin_locks(leader, &part, epoch).await?;
     leader.context.env.reach(failpoints::LOGS_VOTE).await;
     let is_logged = !(mutants::is("read-vote-not-logged") && part.mutations.is_empty());
+    let durability = (links && !part.mutations.is_empty())
+        .then(|| choose_durability(leader, coordinator, &part.schema, &part.mutations));
+    let link =
+        if let Some(Durability::Logged { link }) = durability.transpose()? { link } else { None };
     // A gateway with a wrong clock must not push later writes beyond the lease.
     leader.term.reserve(proposal.accepts.start).await?;
     let in_order = leader.term.log_order.lock().await;
@@ -62,12 +67,15 @@ async fn log_vote(
     leader.timestamps.allocator().raise_high_water_mark(proposal.accepts.start.prev());
     let min = enter_doubt(leader, &part, (coordinator, anchor.clone()), is_logged, latch);
     let accepts = min..vote_expiry(leader, &part, min, false).await?.min(proposal.accepts.end);
+    leader
+        .participant()
+        .set_vote(part.txn.id, Interval { until: accepts.end, ..Interval::empty(min) });
     if is_logged {
         let (Part { txn, schema, mutations, staged, alters, .. }, locks) = (part, Vec::new());
         let record =
             Prepared { txn, min, coordinator, anchor, schema, mutations, staged, alters, locks };
         let entry = Command::Vote(record, LoggedVote { accepts: accepts.clone(), ..proposal });
-        let proposed = leader.propose(min, entry, None).await?;
+        let proposed = leader.propose(min, entry, link).await?;
         drop(in_order);
         leader.term.outcome(proposed).await?;
         leader.context.env.reach(failpoints::PREPARED).await;

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::coordinator::REQUEST_LIFETIME;
 use super::messages::{Anchor, Commit, Decided, Interval, Part, Prepared, TxnStatus, Vote};
 use super::participant::InDoubt;
-use super::{log, resolve};
+use super::{log, renewal, resolve};
 use crate::api::{Committed, ConflictCause, Phases, Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::gateway::Node;
@@ -26,10 +26,10 @@ use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::handle::Tablet;
 use crate::waits::{self, Cause, Served, Span};
 
-/// How many commit timestamps a coordinator tries before it aborts. The gateway guarantees the
-/// schema that the transaction used only for a range of timestamps. If the chosen timestamp is
-/// above that range, the coordinator asks the gateway for a later range and chooses again.
-const MAX_CATALOG_ATTEMPTS: u32 = 4;
+/// How many commit timestamps a coordinator tries before it aborts. The votes and the gateway's
+/// catalog lease hold only for ranges of timestamps. If the chosen timestamp is above one, the
+/// coordinator asks for an extension and chooses again.
+const MAX_ATTEMPTS: u32 = 5;
 
 /// An outcome, for the task that notifies the participants.
 #[derive(Debug, Default)]
@@ -229,12 +229,12 @@ impl<'a> Attempt<'a> {
     async fn choose_timestamp(
         &self,
         request: &Commit,
-        agreed: Interval,
+        mut agreed: Interval,
     ) -> Result<(Timestamp, tokio::sync::MutexGuard<'a, ()>)> {
         let Leader { context, term, timestamps, .. } = self.leader;
         let (txn, mut window) = (request.part.txn.id, request.window);
         let mut lowest = self.present.max(request.after.next()).max(agreed.min);
-        for _ in 0..MAX_CATALOG_ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let in_order = term.log_order.lock().await;
             let at = timestamps.assign(lowest, txn, request.part.writes());
             if let Some(missed) = window.filter(|it| at > it.until) {
@@ -247,8 +247,14 @@ impl<'a> Attempt<'a> {
                 (lowest, window) = (lowest.max(later.after.next()), Some(later));
                 continue;
             }
-            let is_valid = at < agreed.until && at <= request.max_timestamp;
-            if is_valid
+            if at >= agreed.until {
+                timestamps.release(at);
+                drop(in_order);
+                agreed.until =
+                    Box::pin(renewal::request(self.node, txn, &request.participants, at)).await?;
+                continue;
+            }
+            if at <= request.max_timestamp
                 && context.clock.now().latest <= request.expires
                 && term.reserve(at).await.is_ok()
             {

@@ -17,7 +17,7 @@
 //! * *Timestamps.* A vote is an interval of timestamps, and the commit timestamp lies in every
 //!   vote. The interval starts above all timestamps that the participant has used for writes or
 //!   reads. It ends with the leader's lease, because read locks are not logged and later leaders
-//!   write only above the lease's end.
+//!   write only above the lease's end. [`renewal`] extends it after a long wait.
 //! * *Visibility.* Under commit wait, each tablet shows a commit once the commit timestamp has
 //!   passed on its leader's clock, so one tablet may show it before another. No reader sees a
 //!   partial commit, because reads wait for transactions that are in doubt or in commit wait. Plain
@@ -59,6 +59,7 @@ pub(crate) mod log;
 pub(crate) mod messages;
 pub(crate) mod participant;
 pub(crate) mod prepare;
+pub(crate) mod renewal;
 pub(crate) mod resolve;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -129,6 +129,11 @@ impl Participant {
         self.preparing.contains(&txn) || self.in_doubt.contains_key(&txn)
     }
 
+    /// Whether a transaction is in doubt by this leader's vote, and not by an earlier leader's.
+    pub(crate) fn has_own_vote(&self, txn: TxnId) -> bool {
+        self.in_doubt.get(&txn).is_some_and(|it| it.vote.until > Timestamp::MIN)
+    }
+
     /// Records that a prepare request has finished, so its vote to commit or abort may be sent.
     pub(crate) fn end_prepare(&mut self, txn: TxnId) {
         self.preparing.remove(&txn);
