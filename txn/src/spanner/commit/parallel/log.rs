@@ -57,3 +57,62 @@ pub(crate) fn conclude(apply: &mut Apply<'_>, decided: &Decided) -> Result<(), S
     }
     Ok(())
 }
+
+/// Whether an undecided transaction whose anchor is in this tablet may be implicitly committed.
+///
+/// That needs the coordinator's vote. Another participant has the anchor only if it has absorbed a
+/// coordinator that had not voted.
+pub(crate) fn may_be_committed(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
+    let vote = apply.get::<LoggedVote>(&vote_record(apply.id, txn))?;
+    Ok(vote.is_some_and(|it| !it.participants.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meridian_storage::{NodeId, SimulatedDisk, Storage, StorageOptions, WriteBatch};
+    use meridian_truetime::{CostModel, World};
+
+    use super::*;
+    use crate::api::CommitProtocol;
+    use crate::spanner::commit::two_phase::log::decide;
+    use crate::spanner::ownership::Ownership;
+    use crate::spanner::tablet::apply::record;
+    use crate::spanner::tablet::state::State;
+    use crate::tablets::map::system_tablet;
+
+    #[test]
+    fn only_the_coordinators_vote_prevents_an_abort() {
+        World::run_virtual(0, CostModel::default(), |world| async move {
+            let disk = Arc::new(SimulatedDisk::new());
+            let data = Storage::open(world.node(1), disk, StorageOptions::default())
+                .expect("it opens")
+                .data;
+            let (state, ownership) =
+                (&mut State::new(system_tablet(Vec::new())), &Ownership::default());
+            let (id, txn) = (state.descriptor.id, TxnId { gateway: NodeId::new(1), number: 1 });
+            let (protocol, expires) = (CommitProtocol::default(), Timestamp::MAX);
+            let anchor = state.descriptor.range.start.clone();
+            let abort =
+                Decided { txn, anchor, commit: None, participants: Vec::new(), protocol, expires };
+            for (participants, expected) in
+                [(vec![id], TxnError::Locked), (Vec::new(), TxnError::Conflict)]
+            {
+                let vote = LoggedVote {
+                    accepts: Timestamp::MIN..expires,
+                    participants,
+                    protocol,
+                    expires,
+                };
+                let mut batch = WriteBatch::new();
+                batch.put_record(vote_record(id, txn), record(&vote));
+                data.commit(batch).expect("it is stored");
+                let (view, batch) = (&data.snapshot().expect("a snapshot"), &mut WriteBatch::new());
+                let apply = &mut Apply { id, ownership, state, view, batch };
+                let outcome = decide(apply, abort.clone(), Vec::new(), Vec::new(), None);
+                assert_eq!(outcome.expect("it is applied"), Err(expected));
+            }
+        });
+    }
+}

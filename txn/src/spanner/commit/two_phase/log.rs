@@ -7,7 +7,7 @@ use meridian_truetime::Timestamp;
 use super::messages::{Decided, Prepared};
 use crate::api::{Mutation, Result, TxnError, TxnId, decode};
 use crate::spanner::command::Outcome;
-use crate::spanner::commit::staged;
+use crate::spanner::commit::{parallel, staged};
 use crate::spanner::tablet::apply::{Apply, read_all};
 use crate::spanner::tablet::state::{
     outcome_record, outcome_records, prepared_record, prepared_records, vote_record,
@@ -70,8 +70,7 @@ pub(crate) fn decide(
     if let Some(first) = apply.get::<Decided>(&name)? {
         return Ok(first.commit.ok_or(TxnError::Conflict));
     }
-    if decided.commit.is_none() && has_vote(apply, txn)? {
-        // It may be implicitly committed.
+    if decided.commit.is_none() && parallel::log::may_be_committed(apply, txn)? {
         return Ok(Err(TxnError::Locked));
     }
     // Status queries look for the decision in the tablet that currently serves the key
