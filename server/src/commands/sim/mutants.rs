@@ -202,7 +202,7 @@ const ALL: &[Mutant] = &[
     mutant("recovery-aborts-implicit-commit", "recovery always aborts", ParallelCommit, 100)
         .with_workload("bank")
         .under(Kind::Crashes),
-    mutant("refusal-not-logged", "a participant votes after recovery", ParallelCommit, 100)
+    mutant("refusal-not-logged", "a participant votes after recovery", ParallelCommit, 400)
         .with_workload("bank")
         .under(Kind::Pauses),
     mutant("answer-before-last-vote", "a gateway does not wait for all votes", ParallelCommit, 100)
@@ -236,8 +236,8 @@ const ALL: &[Mutant] = &[
         .with_workload("inserts")
         .without_faults(),
     mutant("commit-above-oracle", "a commit above the oracle does not wait", Oracle, 200)
-        .with_workload("timestamps")
-        .under(Kind::Tablets),
+        .with_workload("global")
+        .without_faults(),
 ];
 
 /// Runs seeds with each until one has violations.
