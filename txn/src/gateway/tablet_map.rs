@@ -1,6 +1,8 @@
 //! Looks tablets up in this node's copy of the tablet map, refreshes that copy, and adds new
 //! tablets.
 
+use std::sync::Mutex;
+
 use meridian_replication::{Generation, PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, KeyType, Order, TabletId};
 use meridian_truetime::Timestamp;
@@ -9,6 +11,7 @@ use super::retry::{RETRY_TIMEOUT, Retry};
 use super::system_writes::write_system_for;
 use super::{Node, membership};
 use crate::api::{Age, Mutation, ReadAt, ReadSet, Result, ScanRequest, TxnError, decode, encode};
+use crate::sync::lock;
 use crate::tablets::map::{
     DirectoryRow, SYSTEM_TABLET, abandoned_table, directory_key, directory_range, membership_key,
     new_table, table_of, table_range, tablet_counter_key,
@@ -118,6 +121,8 @@ pub(super) async fn plan_tablet(
         let range = table_range(new_table(id));
         node.new_tablet(id, range, root_key.clone(), change.clone())
     };
+    // All nodes must start the Raft group with the same voters, even if the membership changes meanwhile.
+    let stored = Mutex::new(None);
     let planned_row = |id| {
         // A `Planned` row exists so that the tablet's replicas can be removed if CREATE TABLE never
         // commits. Calvin opens no replicas in advance, so it needs no such row. The CREATE TABLE
@@ -126,10 +131,12 @@ pub(super) async fn plan_tablet(
             return Ok(None);
         }
         let (descriptor, since) = (planned(id)?, node.clock().now().latest);
+        *lock(&stored) = Some(descriptor.clone());
         let row = DirectoryRow::Planned { descriptor, since };
         Ok(Some(Mutation::Put { key: directory_key(id), value: encode(&row)? }))
     };
-    let descriptor = planned(take_tablet_id(node, waiter, |id| id, planned_row).await?)?;
+    let id = take_tablet_id(node, waiter, |id| id, planned_row).await?;
+    let descriptor = lock(&stored).take().map_or_else(|| planned(id), Ok)?;
     node.tablet_map.learn([DirectoryRow::Live(descriptor.clone())]);
     node.ensure_tablet(&descriptor).await?;
     Ok(descriptor)
