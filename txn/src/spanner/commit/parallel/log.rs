@@ -58,15 +58,6 @@ pub(crate) fn conclude(apply: &mut Apply<'_>, decided: &Decided) -> Result<(), S
     Ok(())
 }
 
-/// Whether an undecided transaction whose anchor is in this tablet may be implicitly committed.
-///
-/// That needs the coordinator's vote. Another participant has the anchor only if it has absorbed a
-/// coordinator that had not voted.
-pub(crate) fn may_be_committed(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
-    let vote = apply.get::<LoggedVote>(&vote_record(apply.id, txn))?;
-    Ok(vote.is_some_and(|it| !it.participants.is_empty()))
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

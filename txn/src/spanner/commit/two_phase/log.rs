@@ -7,7 +7,8 @@ use meridian_truetime::Timestamp;
 use super::messages::{Decided, Prepared};
 use crate::api::{Mutation, Result, TxnError, TxnId, decode};
 use crate::spanner::command::Outcome;
-use crate::spanner::commit::{parallel, staged};
+use crate::spanner::commit::parallel::messages::LoggedVote;
+use crate::spanner::commit::staged;
 use crate::spanner::tablet::apply::{Apply, read_all};
 use crate::spanner::tablet::state::{
     outcome_record, outcome_records, prepared_record, prepared_records, vote_record,
@@ -70,7 +71,7 @@ pub(crate) fn decide(
     if let Some(first) = apply.get::<Decided>(&name)? {
         return Ok(first.commit.ok_or(TxnError::Conflict));
     }
-    if decided.commit.is_none() && parallel::log::may_be_committed(apply, txn)? {
+    if decided.commit.is_none() && may_be_committed(apply, txn)? {
         return Ok(Err(TxnError::Locked));
     }
     // Status queries look for the decision in the tablet that currently serves the key
@@ -107,6 +108,15 @@ pub(crate) fn decide(
 /// Whether the transaction is prepared as a parallel commit.
 pub(crate) fn has_vote(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
     Ok(apply.view.record(&vote_record(apply.id, txn))?.is_some())
+}
+
+/// Whether an undecided transaction whose anchor is in this tablet may be implicitly committed.
+///
+/// That needs the coordinator's vote. Another participant has the anchor only if it has absorbed a
+/// coordinator that had not voted.
+fn may_be_committed(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
+    let vote = apply.get::<LoggedVote>(&vote_record(apply.id, txn))?;
+    Ok(vote.is_some_and(|it| !it.participants.is_empty()))
 }
 
 /// Deletes a transaction's vote, if it has one, together with its prepare record.
