@@ -78,8 +78,10 @@ const ALL: &[Mutant] = &[
         "visible-early",
         "a version is visible before its timestamp has passed",
         CommitWait,
-        100,
-    ),
+        400,
+    )
+    .with_workload("timestamps")
+    .without_faults(),
     mutant("read-locks-unconfirmed", "nobody asks whether read locks were lost", TwoPhase, 100)
         .with_policy(LockPolicy::WoundWait),
     mutant("vote-before-log", "a participant votes before its log has the vote", TwoPhase, 100),
