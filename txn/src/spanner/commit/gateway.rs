@@ -79,7 +79,7 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         // A tablet was split or merged during the transaction. Report a conflict, so that the
         // client retries.
         Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
-        // Optimistic commits deadlock only if each writes what the next has read or written.
+        // The client of an optimistic commit has waited for no lock, so it is told of a conflict.
         Err(error)
             if is_validated
                 && matches!(ConflictCause::of(&error), Some(ConflictCause::Deadlock(_))) =>

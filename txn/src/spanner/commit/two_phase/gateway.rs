@@ -1,5 +1,5 @@
-//! Two-phase commit at the gateway. The gateway starts the commit, but the outcome does not depend
-//! on the gateway's survival.
+//! Two-phase commit at the gateway. The coordinator decides the outcome. It aborts an undecided commit
+//! whose gateway has fallen silent.
 
 use std::pin::pin;
 use std::time::Duration;
