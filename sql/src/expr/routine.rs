@@ -42,6 +42,7 @@ pub(crate) enum Routine {
     UnlockAll,
     ResetStatistics,
     BlockingPids,
+    IsBlockedBy,
     CancelBackend,
     TerminateBackend,
     ClearSnapshot,
@@ -65,6 +66,9 @@ impl Routine {
             ("pg_stat_statements_reset", _) => (Self::ResetStatistics, &[&[]], Void),
             ("pg_blocking_pids", _) => {
                 (Self::BlockingPids, &[&[Int4]], PgType::Array(BaseType::Int4))
+            }
+            ("pg_isolation_test_session_is_blocked", _) => {
+                (Self::IsBlockedBy, &[&[Int4, PgType::Array(BaseType::Int4)]], Bool)
             }
             ("pg_cancel_backend", _) => (Self::CancelBackend, &[&[Int4]], Bool),
             ("pg_terminate_backend", _) => {

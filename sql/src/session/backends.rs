@@ -1,4 +1,4 @@
-//! `pg_blocking_pids`, `pg_cancel_backend` and `pg_terminate_backend`.
+//! The functions that observe and signal other sessions.
 
 use std::time::Duration;
 
@@ -21,19 +21,31 @@ pub(super) async fn blocking_pids(
     context: &StatementContext,
     pid: Option<i32>,
 ) -> Result<ScalarValue, SqlError> {
-    if context.is_deterministic() {
-        return Err(not_deterministic());
-    }
-    let pids = match pid.zip(context.tablets().node()) {
-        Some((pid, node)) => {
-            let survey = context.observer.survey(node).await;
-            let blockers = survey.blockers.get(&pid).into_iter().flatten();
-            Value::List(blockers.copied().map(Value::from).collect())
-        }
+    let pids = match pid {
+        Some(pid) => Value::List(blockers(context, pid).await?),
         None => Value::Null,
     };
     let array = value::array(&PgType::Array(BaseType::Int4).arrow_type(), [&pids].into_iter());
     value_at(&array, 0).map_err(|error| sql_error(&error))
+}
+
+/// Whether a session waits for one of `others`. PostgreSQL's `isolationtester` polls this.
+pub(super) async fn is_blocked_by(
+    context: &StatementContext,
+    pid: i32,
+    others: &Value,
+) -> Result<ScalarValue, SqlError> {
+    let Value::List(others) = others else { return Ok(ScalarValue::Boolean(None)) };
+    Ok(blockers(context, pid).await?.iter().any(|blocker| others.contains(blocker)).into())
+}
+
+async fn blockers(context: &StatementContext, pid: i32) -> Result<Vec<Value>, SqlError> {
+    if context.is_deterministic() {
+        return Err(not_deterministic());
+    }
+    let Some(node) = context.tablets().node() else { return Ok(Vec::new()) };
+    let survey = context.observer.survey(node).await;
+    Ok(survey.blockers.get(&pid).into_iter().flatten().copied().map(Value::from).collect())
 }
 
 /// Signals a session, and waits for its end if `timeout` is not zero. Returns false with a warning

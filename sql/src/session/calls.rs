@@ -8,7 +8,7 @@ use datafusion::common::TableReference;
 use futures::future::BoxFuture;
 use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_parser::identifier::identifiers;
-use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_sql_types::{Notice, SqlError, SqlState, Value};
 use meridian_truetime::EnvironmentExt;
 use meridian_txn::TableMode;
 use meridian_txn::waits::{Cause, Span};
@@ -44,7 +44,10 @@ impl Host for SessionHost {
                 let mut nested = Nested { context };
                 plpgsql::call_function(&mut nested, id, arguments).await
             }),
-            Routine::BlockingPids | Routine::CancelBackend | Routine::TerminateBackend => {
+            Routine::BlockingPids
+            | Routine::IsBlockedBy
+            | Routine::CancelBackend
+            | Routine::TerminateBackend => {
                 Box::pin(async move { on_backend(context, routine, &arguments).await })
             }
             _ => Box::pin(async move { self.built_in(context, routine, &arguments).await }),
@@ -176,6 +179,9 @@ async fn on_backend(
     let (pid, timeout) = match (routine, arguments) {
         (Routine::BlockingPids, [Int32(pid)]) => {
             return backends::blocking_pids(context, *pid).await;
+        }
+        (Routine::IsBlockedBy, [Int32(Some(pid)), ScalarValue::List(others)]) => {
+            return backends::is_blocked_by(context, *pid, &Value::of(others.as_ref(), 0)).await;
         }
         (_, [Int32(Some(pid))]) => (*pid, 0),
         (_, [Int32(Some(pid)), Int64(Some(timeout))]) => (*pid, *timeout),

@@ -162,6 +162,11 @@ async fn row_locks(server: &Server) {
     }
     let (values, ()) = join!(next.ask("UPDATE t SET v = v + 10 RETURNING v"), async {
         monitor.sees_blocked(&next, &holder).await;
+        for (others, expected) in [(&holder.pid, "t"), (&monitor.pid, "f")] {
+            let call =
+                format!("pg_isolation_test_session_is_blocked({}, '{{{others}}}')", next.pid);
+            assert_eq!(monitor.ask(&format!("SELECT {call}")).await, expected);
+        }
         let terminate = format!("SELECT pg_terminate_backend({}, 60000)", holder.pid);
         assert_eq!(monitor.ask(&terminate).await, "t");
         assert_eq!(monitor.ask(&holder.activity("count(*)")).await, "0");
