@@ -428,6 +428,18 @@ KINDS = (
         "VALUES (x, <n>)|SELECT count(*) INTO x FROM <table>]; END'",
     ),
     kind("call", "procedures", "write", "CALL <procedure>(<key>)"),
+    kind(
+        "block",
+        "procedures",
+        "write",
+        "DO 'BEGIN UPDATE <table> SET b = <n> WHERE k = <key>; INSERT INTO <table> (k, a) "
+        "VALUES (<key>, <n>); EXCEPTION WHEN [unique_violation|OTHERS] THEN "
+        "[NULL|DELETE FROM <other table> WHERE k = <key>]; END'",
+        "DO 'DECLARE r record; BEGIN FOR r IN EXECUTE ''SELECT k FROM <table> ORDER BY k'' LOOP "
+        "UPDATE <other table> SET a = r.k WHERE k = <key>; END LOOP; END'",
+        "DO 'BEGIN ALTER TABLE <table> [ADD c int|DROP c]; [NULL|RAISE ''undo'']; "
+        "EXCEPTION WHEN OTHERS THEN UPDATE <table> SET a = <n> WHERE k = <key>; END'",
+    ),
     kind("drop_procedure", "procedures", "change", "DROP PROCEDURE <if_exists><procedure>"),
     kind(
         "comment",

@@ -90,7 +90,16 @@ impl Savepoints {
             }
             Statement::Write(key) | Statement::UndoneWrite(key) => {
                 let value = self.next_value.fetch_add(1, Ordering::Relaxed);
-                let sql = format!("UPDATE savepoints SET v = {value} WHERE k = {key}");
+                let update = format!("UPDATE savepoints SET v = {value} WHERE k = {key}");
+                // A third of the writes are in a handler, which has undone a deletion.
+                let sql = if value.is_multiple_of(3) {
+                    format!(
+                        "DO $$ BEGIN DELETE FROM savepoints WHERE k = {key}; RAISE 'undo'; \
+                         EXCEPTION WHEN raise_exception THEN {update}; END $$"
+                    )
+                } else {
+                    update
+                };
                 client.execute(&sql).await?;
                 Ok(matches!(statement, Statement::Write(_)).then_some(Step::Write(key, value)))
             }

@@ -24,7 +24,7 @@ pub use model::authority::{Authority, denied};
 pub use model::comment::Subject;
 pub use model::difference::{Difference, Validity};
 pub use model::guards::Guards;
-pub use model::procedure::{Argument, FunctionInfo, ProcedureInfo};
+pub use model::procedure::{Argument, FunctionInfo, FunctionResult, ProcedureInfo};
 pub use model::property::{CLUSTER, ComputedIndex, Layout, Property, PropertyKey};
 pub use model::read_set::{Lookups, ReadSet};
 pub use model::role::RoleInfo;

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{DataType, Expr, ObjectName, Visit};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::inspect::called_functions;
 use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::PgType;
 
@@ -61,15 +62,9 @@ pub fn function_named<'c>(
     }
 }
 
-/// The ids of the user functions that a piece of syntax calls.
+/// The ids of the user functions that a piece of syntax calls, in expressions or in FROM.
 #[must_use]
 pub fn functions_in(catalog: &CatalogSnapshot, path: &[String], syntax: &impl Visit) -> Vec<u64> {
-    let mut found = Vec::new();
-    let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
-        if let Expr::Function(call) = expr {
-            found.extend(function_named(catalog, path, &call.name).map(|own| own.routine.id));
-        }
-        ControlFlow::Continue(())
-    });
-    found
+    let called = called_functions(syntax).into_iter();
+    called.filter_map(|name| Some(function_named(catalog, path, &name)?.routine.id)).collect()
 }

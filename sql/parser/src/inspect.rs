@@ -113,3 +113,29 @@ pub fn names_of_with(query: &ast::Query) -> BTreeSet<String> {
     let _: ControlFlow<()> = query.walk(&mut with);
     with.0
 }
+
+/// The name of each function that a piece of syntax calls, in an expression or in FROM.
+pub fn called_functions(syntax: &impl ast::Visit) -> Vec<ast::ObjectName> {
+    struct Calls(Vec<ast::ObjectName>);
+    impl ast::Visitor for Calls {
+        type Break = ();
+
+        fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
+            if let ast::Expr::Function(call) = expr {
+                self.0.push(call.name.clone());
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_table_factor(&mut self, factor: &ast::TableFactor) -> ControlFlow<()> {
+            use ast::TableFactor::{Function, Table};
+            if let Table { name, args: Some(_), .. } | Function { name, .. } = factor {
+                self.0.push(name.clone());
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut calls = Calls(Vec::new());
+    let _ = syntax.walk(&mut calls);
+    calls.0
+}

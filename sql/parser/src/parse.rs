@@ -9,12 +9,13 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_types::SqlError;
 
 use crate::grammar::{
-    Grammar, bare_trim, cast_frame_offsets, conflict_target, frame_exclusion, lock_clause,
-    overriding, plain_quantified_operators, plain_table, split_signs, substring_similar,
+    Grammar, bare_trim, cast_frame_offsets, column_definitions, conflict_target, frame_exclusion,
+    lock_clause, overriding, plain_quantified_operators, plain_table, split_signs,
+    substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
 use crate::normalize;
-use crate::statement::{Kind, Statement, alter_table, control, copy, cursor, definition};
+use crate::statement::{Kind, Statement, alter_table, command, control, copy, cursor, definition};
 use crate::tokens::{Offsets, syntax_error, tokenize};
 
 /// Splits a text at its semicolons and parses each statement; empty ones are left out.
@@ -48,6 +49,7 @@ pub fn parse_one(sql: &str) -> Result<Statement, SqlError> {
         kind: Kind::Empty,
         steps: Vec::new(),
         lock_mode: None,
+        command: None,
         as_of: None,
         fingerprint: None,
     }))
@@ -145,19 +147,22 @@ fn parse_piece(
     cast_frame_offsets(&mut read);
     plain_quantified_operators(&mut read);
     substring_similar(&mut read);
+    column_definitions::add_aliases(&mut read);
     conflict_target::fold_targets(&mut read);
     lock_clause::normalize(&mut read);
     let excludes_rows = frame_exclusion::record(&mut read);
     let clauses = overriding::take(&mut read);
-    let (mut kind, steps, lock_mode) = with_parser(read, |parser| {
+    let ((mut kind, command), steps, lock_mode) = with_parser(read, |parser| {
         let steps = alter_table::steps(parser).map_err(|e| located(&e))?;
         let (lock, lock_mode) = definition::lock(parser).map_err(|e| located(&e))?.unzip();
         let kind = if let Some(lock) = lock {
-            Kind::Definition(Arc::new(lock))
-        } else if steps.is_empty() {
-            parse_kind(parser).map_err(|e| located(&e))?
+            (Kind::Definition(Arc::new(lock)), None)
+        } else if !steps.is_empty() {
+            (alter_table::kind(), None)
+        } else if let Some(parsed) = command::parse(parser).map_err(|e| located(&e))? {
+            parsed
         } else {
-            alter_table::kind()
+            (parse_kind(parser).map_err(|e| located(&e))?, None)
         };
         let rest = parser.peek_token();
         if rest.token != Token::EOF {
@@ -194,7 +199,8 @@ fn parse_piece(
     }
     let before = Some(offsets.character(sql, first.span.start) - 1);
     let fingerprint = Some(normalize::fingerprint(tokens));
-    Ok(Some(Statement { sql: Arc::from(text), before, kind, steps, lock_mode, as_of, fingerprint }))
+    let (sql, command) = (Arc::from(text), command.map(Arc::new));
+    Ok(Some(Statement { sql, before, kind, steps, lock_mode, command, as_of, fingerprint }))
 }
 
 fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
@@ -233,6 +239,8 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         ["MATERIALIZED", "VIEW"],
         ["CREATE", "TRIGGER"],
         ["CREATE", "RULE"],
+        ["CURRENT", "OF"],
+        ["BEGIN", "ATOMIC"],
         ["INCLUDING", "ALL"],
         ["SETS", "GROUPING"],
         ["SETS", "ROLLUP"],

@@ -26,10 +26,15 @@ use crate::expr::{Request, Routine};
 use crate::tablets::Transaction;
 use crate::tablets::sequences::Caller;
 
-/// How deep functions may call each other.
-const MAX_DEPTH: u32 = 24;
+/// How deep routines may call each other.
+pub(super) const MAX_DEPTH: u32 = 24;
 /// After this many requests, other tasks and cancellation get a turn.
 const TURN: u64 = 64;
+
+pub(super) fn too_deep() -> SqlError {
+    SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+        .detail(format!("Functions and procedures can be nested {MAX_DEPTH} levels deep."))
+}
 
 /// Runs routines. The session implements it.
 pub(crate) trait Host: Debug + Send + Sync {
@@ -53,6 +58,8 @@ pub(super) struct Frame {
     pub(super) visible_writes: Option<OwnWrites>,
     /// In such a function, the snapshot of those queries below SERIALIZABLE.
     pub(super) snapshot: Option<Timestamp>,
+    /// Whether a calling statement writes, with plans that a schema change would invalidate.
+    is_in_write: bool,
     /// The age of the calling statement's own transaction.
     age: Option<Age>,
 }
@@ -65,6 +72,8 @@ pub(crate) struct Requests {
     snapshot: Option<Snapshot>,
     /// The transaction of an autocommit statement, and its `now()`.
     autocommit: Option<(Arc<dyn Transaction>, Timestamp)>,
+    /// Whether the statement only reads, so that its functions may change the schema.
+    pub(crate) is_query: bool,
     has_met_function: bool,
     served: u64,
 }
@@ -75,7 +84,15 @@ impl Requests {
         start: Option<OwnWrites>,
         snapshot: Option<Snapshot>,
     ) -> Self {
-        Self { pending, start, snapshot, autocommit: None, has_met_function: false, served: 0 }
+        Self {
+            pending,
+            start,
+            snapshot,
+            autocommit: None,
+            is_query: false,
+            has_met_function: false,
+            served: 0,
+        }
     }
 
     /// Names the transaction of an autocommit statement. The first call of a user function turns it
@@ -178,11 +195,7 @@ impl StatementContext {
         is_volatile: bool,
     ) -> Result<Frame, SqlError> {
         if self.frame.depth >= MAX_DEPTH {
-            return Err(SqlError::new(
-                SqlState::STATEMENT_TOO_COMPLEX,
-                "stack depth limit exceeded",
-            )
-            .detail(format!("Functions can be nested {MAX_DEPTH} levels deep.")));
+            return Err(too_deep());
         }
         self.before_function(requests).await?;
         self.open_own_block(requests);
@@ -194,7 +207,18 @@ impl StatementContext {
             self.keep_snapshot(at);
         }
         let snapshot = requests.snapshot.filter(|_| !is_volatile).map(|it| it.at);
-        Ok(Frame { depth: self.frame.depth + 1, visible_writes, snapshot, age: None })
+        let is_in_write = self.frame.is_in_write || !requests.is_query;
+        Ok(Frame { depth: self.frame.depth + 1, visible_writes, snapshot, is_in_write, age: None })
+    }
+
+    /// Refuses a schema change below a write, which would go on without a new index or constraint.
+    pub(crate) fn check_may_define(&self) -> Result<(), SqlError> {
+        if !self.frame.is_in_write {
+            return Ok(());
+        }
+        let message =
+            "a schema change in a function that a writing statement calls is not supported";
+        Err(SqlError::unsupported(message).hint("Call the function from a SELECT."))
     }
 
     /// Turns the transaction of an autocommit write into an implicit block.

@@ -14,6 +14,8 @@ mod last_commit;
 mod monitor;
 mod reads;
 mod retries;
+mod routines;
+mod savepoints;
 pub(crate) mod settings;
 mod snapshots;
 pub(crate) mod staleness;
@@ -49,6 +51,7 @@ use meridian_txn::{Age, ClientSession, TableLocks};
 use self::calls::{Checkpoint, Frame};
 use self::catalog::CatalogView;
 use self::monitor::TransactionMonitor;
+use self::routines::RoutineState;
 use self::settings::Settings;
 use self::transaction::Block;
 use crate::activity::Observer;
@@ -149,6 +152,7 @@ pub(crate) struct StatementContext {
     /// Runs the routines that statements call. A context without a session has none.
     pub(crate) host: Option<Arc<dyn Host>>,
     frame: Frame,
+    routines: RoutineState,
     /// Counts the calls whose effect a rollback does not undo, such as `pg_advisory_lock`.
     irreversible_calls: u64,
     /// Counts the calls of user functions.
@@ -224,6 +228,7 @@ impl StatementContext {
             numbers,
             host: None,
             frame: Frame::default(),
+            routines: RoutineState::default(),
             irreversible_calls: 0,
             function_calls: 0,
             statement_began: Checkpoint::default(),
@@ -615,6 +620,11 @@ impl StatementContext {
     pub(crate) fn count_retry(&mut self, error: &SqlError) {
         self.monitor.retry();
         self.retried.count(self.cause_finder()(error).as_ref());
+    }
+
+    /// How many transactions the session has committed.
+    pub(crate) fn commits(&self) -> u64 {
+        self.commits
     }
 
     pub(crate) fn commit_report(&self) -> LastCommit {

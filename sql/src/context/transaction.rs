@@ -1,4 +1,4 @@
-//! Explicit and implicit transactions, and savepoints.
+//! Explicit and implicit transactions.
 //!
 //! # Guarantees
 //!
@@ -26,17 +26,18 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{CatalogChanges, Subject};
+use meridian_sql_catalog::CatalogChanges;
 use meridian_sql_parser::statement::control::{Control, Modes};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::{Age, LockSavepoint, ReadAt, Readers, Reading, Savepoint, Wait};
+use meridian_truetime::Timestamp;
+use meridian_txn::{Age, ReadAt, Readers, Reading, Wait};
 
 use super::StatementContext;
 use super::calls::Frame;
 use super::deferred::Deferred;
 use super::isolation::{Level, TransactionSnapshot};
+use super::savepoints::Point;
 use super::settings::Settings;
 use super::staleness::ReadStaleness;
 use crate::error_mapping::txn_error;
@@ -49,7 +50,7 @@ use crate::tablets::Transaction;
 pub(super) struct Block {
     /// It has no BEGIN, and ends with its series of statements.
     implicit: bool,
-    read_only: bool,
+    pub(super) read_only: bool,
     /// It is another attempt at one that has lost a conflict.
     again: bool,
     pub(super) isolation: Level,
@@ -58,7 +59,7 @@ pub(super) struct Block {
     pub(super) work: Work,
     /// What it has changed in the catalog.
     pub(super) catalog: CatalogChanges,
-    savepoints: Vec<Point>,
+    pub(super) savepoints: Vec<Point>,
     pub(super) deferred: Arc<Mutex<Deferred>>,
     /// `now()`.
     pub(super) began: Timestamp,
@@ -91,23 +92,6 @@ impl Work {
     fn at(at: Timestamp, reads: impl FnOnce(Timestamp) -> Reads, readers: &Arc<Readers>) -> Self {
         Self::Reads(reads(at), readers.read_at(at))
     }
-}
-
-#[derive(Debug)]
-struct Point {
-    name: String,
-    /// `None` if nothing was written before.
-    at: Option<Savepoint>,
-    locks: LockSavepoint,
-    /// How many table locks and advisory locks had been taken.
-    table_locks: usize,
-    advisory_holds: usize,
-    catalog: CatalogChanges,
-    read_only: bool,
-    settings: Settings,
-    /// How many cursors had been declared.
-    cursors: usize,
-    constraint_modes: Vec<(Option<Subject>, bool)>,
 }
 
 /// How a statement reaches the session.
@@ -166,6 +150,10 @@ impl StatementContext {
     /// everything, unless it has a savepoint to go back to.
     pub(crate) fn fail(&mut self, error: &SqlError) {
         self.frame = Frame::default();
+        if let Some(block) = &mut self.block {
+            // A routine that was canceled has not ended its subtransactions.
+            block.savepoints.retain(|it| it.name.is_some());
+        }
         if self.block.as_ref().is_none_or(|block| block.implicit || block.savepoints.is_empty()) {
             self.monitor.fail(error);
         } else if error.sqlstate != SqlState::IN_FAILED_SQL_TRANSACTION {
@@ -389,7 +377,7 @@ impl StatementContext {
 
     /// Refuses what can't be undone, in a block.
     pub(crate) fn check_outside(&self, what: &str) -> Result<(), SqlError> {
-        if self.frame.depth > 0 {
+        if self.in_routine() {
             let message = format!("{what} cannot be executed from a function");
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
@@ -427,7 +415,7 @@ impl StatementContext {
     }
 
     /// Ends the block's transaction without effect; the block stays.
-    fn give_up_work(&mut self) {
+    pub(super) fn give_up_work(&mut self) {
         let Some(block) = &mut self.block else { return };
         if let Work::Writes(txn) = std::mem::replace(&mut block.work, Work::None) {
             txn.roll_back();
@@ -462,7 +450,7 @@ impl StatementContext {
     }
 
     /// Puts settings in place of the present ones; the client hears of those that it is told.
-    fn restore(&mut self, settings: Settings) {
+    pub(super) fn restore(&mut self, settings: Settings) {
         if self.settings == settings {
             return;
         }
@@ -508,42 +496,21 @@ impl StatementContext {
                 "ROLLBACK"
             }
             Control::Savepoint(name) => {
-                let (settings, cursors) = (self.settings.clone(), self.cursors.declared());
-                let table_locks = self.table_lock_count();
-                let advisory_holds = self.advisory_holds.held.len();
-                let block = self.block_for("SAVEPOINT")?;
-                let (at, in_cluster) = match &block.work {
-                    Work::Writes(txn) => (Some(txn.savepoint()), txn.in_cluster()),
-                    Work::None | Work::Reads(..) => (None, None),
-                };
-                let locks = in_cluster
-                    .map_or(LockSavepoint::FIRST, meridian_txn::Transaction::lock_savepoint);
-                let catalog = block.catalog.clone();
-                let (name, read_only) = (name.clone(), block.read_only);
-                let constraint_modes = block.deferred().modes.clone();
-                block.savepoints.push(Point {
-                    name,
-                    at,
-                    locks,
-                    table_locks,
-                    advisory_holds,
-                    catalog,
-                    read_only,
-                    settings,
-                    cursors,
-                    constraint_modes,
-                });
+                self.block_for("SAVEPOINT")?;
+                self.add_savepoint(Some(name.clone()));
                 "SAVEPOINT"
             }
             Control::Release(name) => {
                 let block = self.block_for("RELEASE SAVEPOINT")?;
-                let place = block.find(name)?;
-                block.read_only = block.savepoints[place].read_only;
-                block.savepoints.truncate(place);
+                block.release(block.find(name)?);
                 "RELEASE"
             }
             Control::RollBackTo(name) => {
-                self.roll_back_to(name)?;
+                let block = self.block_for("ROLLBACK TO SAVEPOINT")?;
+                let position = block.find(name)?;
+                block.stage = Stage::Used;
+                self.roll_back_to(position);
+                self.monitor.resume();
                 "ROLLBACK"
             }
             Control::Set(modes) => {
@@ -571,44 +538,21 @@ impl StatementContext {
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
-    fn roll_back_to(&mut self, name: &str) -> Result<(), SqlError> {
-        let block = self.block_for("ROLLBACK TO SAVEPOINT")?;
-        let place = block.find(name)?;
-        let settings = block.savepoints[place].settings.clone();
-        let cursors = block.savepoints[place].cursors;
-        block.savepoints.truncate(place + 1);
-        block.stage = Stage::Used;
-        block.catalog = block.savepoints[place].catalog.clone();
-        block.read_only = block.savepoints[place].read_only;
-        block.deferred().modes.clone_from(&block.savepoints[place].constraint_modes);
-        let at = block.savepoints[place].at;
-        match (&block.work, at) {
-            (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
-            (Work::Writes(_), None) if mutants::is("savepoint-forgets-reads") => {
-                self.give_up_work();
-            }
-            (Work::Writes(_), None) => self.discard_writes(),
-            (Work::None | Work::Reads(..), _) => {}
+    /// COMMIT or ROLLBACK in a procedure, which goes on in a new implicit transaction.
+    pub(crate) async fn next_transaction(
+        &mut self,
+        commit: bool,
+        chain: bool,
+    ) -> Result<(), SqlError> {
+        let modes = if chain { self.modes() } else { Modes::default() };
+        if commit {
+            self.commit().await?;
+        } else {
+            self.roll_back();
         }
-        self.unlock_since_savepoint();
-        self.monitor.resume();
-        self.cursors.go_back_to(cursors);
-        self.restore(settings);
+        self.begin_catalog().await?;
+        self.block = Some(self.new_block(true, &modes));
         Ok(())
-    }
-
-    /// Releases the locks that were taken since the last savepoint.
-    fn unlock_since_savepoint(&mut self) {
-        let point = self.block.as_ref().and_then(|block| block.savepoints.last());
-        self.keep_table_locks(point.map_or(0, |it| it.table_locks));
-        self.advisory_holds.keep(point.map_or(0, |it| it.advisory_holds));
-        let Some((point, txn)) = point.zip(self.block_txn().and_then(|it| it.in_cluster())) else {
-            return;
-        };
-        txn.unlock_since(point.locks);
-        if self.isolation() < Level::Serializable {
-            self.view.fences.clear();
-        }
     }
 
     async fn begin(&mut self, modes: &Modes) -> Result<(), SqlError> {
@@ -742,16 +686,8 @@ impl StatementContext {
 }
 
 impl Block {
-    fn deferred(&self) -> MutexGuard<'_, Deferred> {
+    pub(super) fn deferred(&self) -> MutexGuard<'_, Deferred> {
         self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The last savepoint of that name.
-    fn find(&self, name: &str) -> Result<usize, SqlError> {
-        self.savepoints.iter().rposition(|point| point.name == name).ok_or_else(|| {
-            let message = format!("savepoint \"{name}\" does not exist");
-            SqlError::new(SqlState::INVALID_SAVEPOINT_SPECIFICATION, message)
-        })
     }
 }
 

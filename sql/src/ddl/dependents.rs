@@ -12,10 +12,10 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::lookup::{functions_in, types_in};
 use meridian_sql_catalog::{
     CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TypeInfo,
-    ViewInfo,
+    ViewInfo, relation_oid,
 };
 use meridian_sql_parser::walk::visit_expressions;
-use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
@@ -131,7 +131,14 @@ impl Thing {
                 let sequences = snapshot.owned_sequences(table.id);
                 let defaults = sequences.flat_map(|own| users_of_sequence(scope, own));
                 let keys = keys(table.id).map(|(key, _)| key);
-                children.chain(keys).chain(views(table.id, None)).chain(defaults).collect()
+                let functions =
+                    snapshot.functions_returning(table.id).into_iter().map(Self::Function);
+                children
+                    .chain(keys)
+                    .chain(views(table.id, None))
+                    .chain(defaults)
+                    .chain(functions)
+                    .collect()
             }
             Self::Column(table, id) => {
                 let gone: Vec<_> = indexes_with(snapshot, table, *id).cloned().collect();
@@ -257,6 +264,13 @@ fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
         snapshot.computed(index.id).into_iter().flat_map(of_index).any(names_it)
     };
     found.extend(snapshot.indexes().iter().filter(computes).cloned().map(Thing::Table));
+    let is_it = |it: PgType| it.oid() == relation_oid(id);
+    let takes_it = |routine: &ProcedureInfo| routine.arguments.iter().any(|it| is_it(it.pg_type));
+    let functions = snapshot.functions().filter(|it| is_it(it.returns) || takes_it(&it.routine));
+    found.extend(functions.cloned().map(Thing::Function));
+    found.extend(
+        snapshot.procedures().values().filter(|it| takes_it(it)).cloned().map(Thing::Procedure),
+    );
     found
 }
 

@@ -84,6 +84,7 @@ use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_sql_catalog::{TableInfo, Verifier, store};
 use meridian_sql_parser::Kind;
+use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::{Mode, TableMode, new_table, table_range};
@@ -104,6 +105,7 @@ const MAX_NAME: usize = 63;
 enum Task<'a> {
     Statement(&'a ast::Statement),
     Definition(&'a Definition),
+    Command(&'a Command),
     /// LOCK TABLE, with NOWAIT or without.
     Lock(&'a [ast::ObjectName], TableMode, bool),
     /// The steps of one ALTER TABLE.
@@ -194,6 +196,16 @@ pub(crate) async fn define(
         }
         _ => Task::Definition(definition),
     };
+    if alone { run_alone(context, &mut task).await } else { attempt(context, &mut task).await }
+}
+
+/// The same for a command.
+pub(crate) async fn run_command(
+    context: &mut StatementContext,
+    command: &Command,
+    alone: bool,
+) -> Result<Outcome, SqlError> {
+    let mut task = Task::Command(command);
     if alone { run_alone(context, &mut task).await } else { attempt(context, &mut task).await }
 }
 
@@ -314,6 +326,11 @@ async fn dispatch(
         }
         Task::Definition(Definition::Object(own)) => {
             return Box::pin(objects::run(context, own)).await.map(|()| done(own.tag()));
+        }
+        Task::Command(command) => {
+            return Box::pin(objects::run_command(context, command))
+                .await
+                .map(|()| done(command.tag()));
         }
         Task::Definition(Definition::Lock { .. }) => {
             return Err(SqlError::internal("a lock has no mode"));

@@ -1,7 +1,9 @@
 //! Dispatches the statements on types, functions, sequences, roles and databases.
 
 use datafusion::sql::sqlparser::ast::ObjectName;
+use meridian_sql_catalog::FunctionResult;
 use meridian_sql_catalog::lookup::split;
+use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
@@ -57,7 +59,7 @@ pub(super) async fn run(
             user_types::add_label(context, name, (label, *if_not_exists), beside.as_ref()).await
         }
         Of::CreateDomain(new) => user_types::create_domain(context, new).await,
-        Of::CreateFunction(new) => function::create(context, new).await,
+        Of::CreateFunction(new) => function::create(context, new, FunctionResult::default()).await,
         Of::AlterSequence { name, if_exists, clauses } => {
             let done = alter_sequence::alter(context, name, clauses).await;
             skipping(context, *if_exists, done)
@@ -68,6 +70,21 @@ pub(super) async fn run(
         Of::Label { provider, table, label } => {
             layout::label(context, provider.as_ref(), table, label.as_deref()).await
         }
+    }
+}
+
+pub(super) async fn run_command(
+    context: &mut StatementContext,
+    command: &Command,
+) -> Result<(), SqlError> {
+    match command {
+        Command::CreateSetFunction(new) | Command::CreateTableFunction(new) => {
+            let mut result = FunctionResult::default();
+            (result.is_set, result.is_table) =
+                (true, matches!(command, Command::CreateTableFunction(_)));
+            function::create(context, new, result).await
+        }
+        other => Err(SqlError::internal(format!("{} is no schema change", other.tag()))),
     }
 }
 

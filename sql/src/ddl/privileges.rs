@@ -55,6 +55,7 @@ pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), S
         Task::Begin(create, _) => checker.owner(ObjectKind::Table, &create.table_name),
         // These continue a statement that was checked, are checked step by step, or the server runs them.
         Task::Steps(_)
+        | Task::Command(_)
         | Task::Finish(_)
         | Task::GiveUp(_)
         | Task::DropDatabase

@@ -21,8 +21,8 @@ use super::backfill::add_entries;
 use super::create::Place;
 use super::new_index::NewIndex;
 use super::{
-    analyze, change_table, constraints, drop, index, lock_rows, properties, sequence, transaction,
-    view,
+    analyze, change_table, constraints, drop, function, index, lock_rows, properties, sequence,
+    transaction, view,
 };
 use crate::bind::{Source, is_literal};
 use crate::context::StatementContext;
@@ -126,7 +126,7 @@ async fn recreate(
     Ok(id)
 }
 
-/// Makes the sequences, views and foreign keys of other tables refer to the new table.
+/// Makes the sequences, functions, views and foreign keys of other tables refer to the new table.
 async fn repoint(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -156,6 +156,7 @@ async fn repoint(
             .for_each(|key| key.parent = to);
         change_table(context, txn, other, changed).await?;
     }
+    function::hand_over(context, txn, from, to)?;
     view::hand_over(context, txn, from, to)
 }
 

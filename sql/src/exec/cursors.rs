@@ -18,7 +18,7 @@ use datafusion::arrow::array::{RecordBatch, UInt32Array};
 use datafusion::arrow::compute::take_record_batch;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use meridian_sql_parser::statement::cursor::{Declare, Direction, Scroll};
+use meridian_sql_parser::statement::cursor::Direction;
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
@@ -27,6 +27,17 @@ use crate::outcome::Outcome;
 
 /// The most that a cursor keeps of its rows, in bytes.
 const MOST_BYTES: usize = 64 << 20;
+
+/// How many cursors a session may have.
+const MOST_CURSORS: usize = 1_000;
+
+/// BINARY, SCROLL and WITH HOLD.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) binary: bool,
+    pub(crate) scroll: bool,
+    pub(crate) hold: bool,
+}
 
 /// A session's cursors by their names.
 #[derive(Clone, Default)]
@@ -92,29 +103,46 @@ impl Cursors {
         })
     }
 
+    /// Checks that a cursor with this name can be opened.
+    pub(crate) fn admit(&self, name: &str) -> Result<(), SqlError> {
+        if self.all().contains_key(name) {
+            let message = format!("cursor \"{name}\" already exists");
+            return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, message));
+        }
+        if self.all().len() >= MOST_CURSORS {
+            let message = format!("a session can have at most {MOST_CURSORS} cursors");
+            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .hint("Close those that are no longer needed."));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn close(&self, name: &str) -> Result<(), SqlError> {
+        self.find(name).map(|_| drop(self.all().remove(name)))
+    }
+
     /// Adds a cursor over the result of its query.
     pub(crate) fn open(
         &self,
-        declare: &Declare,
+        (name, Options { binary, scroll, hold }): (&str, Options),
         statement: Arc<str>,
         created: Timestamp,
         columns: Arc<[ColumnDescription]>,
         batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
     ) {
-        let scroll = declare.scroll == Scroll::Yes;
         let (coming, kept) = (Some(batches), VecDeque::new());
         let rows = Rows { coming, kept, before: 0, at: 0, scroll, bytes: 0 };
         let cursor = Cursor {
             statement,
-            binary: declare.binary,
+            binary,
             scroll,
-            hold: declare.hold,
+            hold,
             created,
             number: Some(self.0.declared.fetch_add(1, Ordering::Relaxed)),
             columns,
             rows: Arc::new(futures::lock::Mutex::new(rows)),
         };
-        self.all().insert(declare.name.clone(), cursor);
+        self.all().insert(name.to_owned(), cursor);
     }
 
     /// FETCH, or MOVE if `moves`.

@@ -7,6 +7,7 @@ mod inputs;
 mod kernel;
 mod lower;
 mod lowered;
+pub(crate) mod result_shape;
 pub(crate) mod routine;
 mod row;
 #[cfg(test)]

@@ -19,6 +19,7 @@ use meridian_sql_types::PgType::{Bool, Float8, Int4, Int8, Text, Unknown, Void};
 use meridian_sql_types::error::external;
 use meridian_sql_types::{BaseType, PgType, SqlError};
 
+use super::result_shape::{ListCall, ResultShape};
 use crate::tablets::advisory_locks::Hold;
 use crate::tree::Tree;
 
@@ -92,16 +93,22 @@ impl Routine {
     /// The marker function of the routine that is planned under this name.
     pub(crate) fn marker(catalog: &CatalogSnapshot, name: &str) -> Option<Arc<ScalarUDF>> {
         let (routine, returns) = match name.strip_prefix(USER_FUNCTION) {
-            Some(id) => {
+            Some(rest) => {
+                let (id, call) = match rest.split_once('_') {
+                    Some((id, call)) => (id, Some(ListCall::parse(catalog, call)?)),
+                    None => (rest, None),
+                };
                 let function = catalog.function_by_id(id.parse().ok()?)?;
-                (Self::of_function(function), function.returns)
+                let shape =
+                    ResultShape::of(catalog, function).called_as(&call.clone().unwrap_or_default());
+                (Self::of_function(function), shape.field(name, call.as_ref()))
             }
-            None => Self::built_in(name).map(|(routine, _, returns)| (routine, returns))?,
+            None => Self::built_in(name).map(|(it, _, returns)| (it, returns.field(name, true)))?,
         };
         // The optimizer neither folds, merges nor moves a volatile call.
         let arguments = vec![TypeSignature::Nullary, TypeSignature::VariadicAny];
         let signature = Signature::one_of(arguments, Volatility::Volatile);
-        let (name, returns) = (name.to_owned(), Arc::new(returns.field(name, true)));
+        let (name, returns) = (name.to_owned(), Arc::new(returns));
         Some(Arc::new(ScalarUDF::from(Marker { name, routine, returns, signature })))
     }
 

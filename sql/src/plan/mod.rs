@@ -25,6 +25,7 @@ mod cte;
 mod decorrelate;
 pub(crate) mod domains;
 pub(crate) mod frozen;
+mod function_calls;
 pub(crate) mod limits;
 mod normalize;
 pub(crate) mod object_names;

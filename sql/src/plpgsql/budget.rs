@@ -22,7 +22,7 @@ const MOST_STEPS: u64 = 1_000_000;
 const MOST_BYTES: usize = 1 << 20;
 
 /// What a run has done.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Budget {
     /// Steps, and rounds of loops.
     pub(super) steps: u64,
@@ -30,7 +30,20 @@ pub(super) struct Budget {
     pub(super) statements: BTreeSet<u32>,
 }
 
+/// No statement has this number. It marks a first run by this version of the interpreter.
+const CURRENT_RULES: u32 = 0;
+
 impl Budget {
+    pub(super) fn new() -> Self {
+        Self { steps: 0, statements: [CURRENT_RULES].into() }
+    }
+
+    /// Whether a released version has logged the call. Some nodes may have executed it before their upgrade,
+    /// so the others must follow that version's rules.
+    pub(super) fn is_from_release(&self) -> bool {
+        !self.statements.contains(&CURRENT_RULES)
+    }
+
     /// Refuses that another run takes so many steps.
     pub(super) fn admit_steps(&self, steps: u64) -> Result<(), SqlError> {
         admit(steps <= MOST_STEPS.min(2 * self.steps + SPARE_STEPS))
@@ -44,6 +57,11 @@ impl Budget {
     /// Refuses a large value: one that doubles in a loop needs few steps to fill all memory.
     pub(super) fn admit_value(value: &ScalarValue) -> Result<(), SqlError> {
         admit(size(value) <= MOST_BYTES)
+    }
+
+    /// The same for an array of this many elements like `element`.
+    pub(super) fn admit_elements(count: usize, element: &ScalarValue) -> Result<(), SqlError> {
+        admit(count.saturating_mul(size(element)) <= MOST_BYTES)
     }
 }
 

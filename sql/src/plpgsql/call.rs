@@ -1,4 +1,4 @@
-//! CALL: evaluates the arguments, runs the procedure, and retries it after conflicts.
+//! CALL and DO: evaluates the arguments, runs the routine, and retries it after conflicts.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,15 +8,18 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use meridian_sql_catalog::{Argument, ProcedureInfo};
 use meridian_sql_parser::parameters::{parameter_count, placeholder};
 use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 
+use super::interpreter::Run;
+use super::program::Program;
 use super::reexecution::{Answer, SequencedCall, pack};
 use super::routing::needs_gateway;
-use super::{Executor, compiled, interpreter, named};
+use super::{Executor, compiled, named, read};
 use crate::context::{SessionParameters, StatementContext};
 use crate::error_mapping::{sql_error, txn_error};
 use crate::outcome::Outcome;
@@ -30,7 +33,7 @@ fn missing(name: &str) -> SqlError {
 }
 
 /// What a CALL gives for each argument.
-fn given<'c>(
+pub(super) fn given<'c>(
     procedure: &ProcedureInfo,
     call: &'c ast::Function,
 ) -> Result<Vec<Option<&'c ast::Expr>>, SqlError> {
@@ -87,7 +90,7 @@ pub(super) fn arguments<'c>(
             }
             _ => Cow::Owned(build::null()),
         };
-        Ok((expr, own.pg_type))
+        Ok((expr, scope.snapshot.current_type(own.pg_type)))
     };
     given(procedure, call)?.into_iter().zip(&procedure.arguments).map(complete).collect()
 }
@@ -112,7 +115,7 @@ pub(crate) fn describe(
         if let Some(place) = value.and_then(placeholder)
             && let Some(slot @ None) = types.get_mut(place)
         {
-            *slot = Some(argument.pg_type);
+            *slot = Some(scope.snapshot.current_type(argument.pg_type));
         }
     }
     let types = types.into_iter().map(|of| of.unwrap_or(PgType::Text)).collect();
@@ -134,59 +137,123 @@ pub(super) fn row<'a>(
     row.map_err(|error| sql_error(&error.into()))
 }
 
+/// What a statement runs.
+#[derive(Clone, Copy)]
+enum Callee<'c> {
+    Procedure(&'c ast::Function, &'c Parameters),
+    /// The text of a DO.
+    Block(&'c str),
+}
+
+/// A procedure that has run, and the last values of its parameters.
+pub(super) type Called = (Arc<ProcedureInfo>, Vec<ScalarValue>);
+
+/// Where a procedure runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    /// In a transaction that it cannot end.
+    Transaction,
+    /// In a procedure that may end its transaction.
+    Procedure,
+    /// In an autocommit statement.
+    Client,
+}
+
 /// CALL; a transaction of its own if it comes `alone`.
-pub(crate) async fn call(
-    executor: &mut dyn Executor,
-    call: &ast::Function,
-    parameters: &Parameters,
+pub(crate) fn call<'a>(
+    executor: &'a mut dyn Executor,
+    call: &'a ast::Function,
+    parameters: &'a Parameters,
     alone: bool,
-) -> Result<Outcome, SqlError> {
-    if !alone {
-        executor.context_mut().open_series();
-        executor.context_mut().use_block().await?;
-        return match attempt(executor, call, parameters, false).await {
-            Ok((procedure, values)) => answered(&procedure, &values),
-            Err(error) => Err(executor.context().confirm_against_locks(error).await),
-        };
-    }
-    let mut again = Backoff::new(executor.context().tablets().as_ref());
+) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+    Box::pin(async move {
+        let (procedure, values) = run(executor, Callee::Procedure(call, parameters), alone).await?;
+        answered(&procedure, &values)
+    })
+}
+
+/// The same for DO.
+pub(crate) fn run_block<'a>(
+    executor: &'a mut dyn Executor,
+    body: &'a str,
+    alone: bool,
+) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+    Box::pin(async move {
+        run(executor, Callee::Block(body), alone)
+            .await
+            .map(|_| Outcome::Done { tag: "DO".to_owned() })
+    })
+}
+
+async fn run(
+    executor: &mut dyn Executor,
+    callee: Callee<'_>,
+    alone: bool,
+) -> Result<Called, SqlError> {
+    let caller = if alone { Caller::Client } else { Caller::Transaction };
+    let (mut again, commits) =
+        (Backoff::new(executor.context().tablets().as_ref()), executor.context().commits());
     loop {
         executor.context_mut().open_series();
         executor.context_mut().use_block().await?;
         let txn = executor.context().block_txn().cloned();
-        let done = match attempt(executor, call, parameters, true).await {
-            Ok(done) => match executor.context_mut().finish().await {
-                Ok(()) => Ok(done),
+        let done = match callee {
+            Callee::Procedure(call, parameters) => {
+                attempt(executor, call, parameters, caller).await
+            }
+            Callee::Block(body) => attempt_block(executor, body, caller).await,
+        };
+        let error = match done {
+            Ok(called) if !alone => return Ok(called),
+            Ok((procedure, values)) => match executor.context_mut().finish().await {
+                Ok(()) => {
+                    let Some(answer) = txn.and_then(|txn| txn.answer()) else {
+                        return Ok((procedure, values));
+                    };
+                    let answer: Answer = decode(&answer).map_err(|error| txn_error(&error))?;
+                    return Ok((procedure, answer.tell(executor)?));
+                }
                 Err(error) => {
                     if error.sqlstate == SqlState::SERIALIZATION_FAILURE {
                         executor
                             .context_mut()
                             .skipped_reexecutions
-                            .insert(done.0.id, SKIPPED_REEXECUTIONS);
+                            .insert(procedure.id, SKIPPED_REEXECUTIONS);
                     }
-                    Err(error)
+                    error
                 }
             },
-            Err(error) => Err(executor.context().confirm_against_locks(error).await),
+            Err(error) => executor.context().confirm_against_locks(error).await,
         };
-        let error = match done {
-            Ok((procedure, values)) => {
-                let Some(answer) = txn.and_then(|txn| txn.answer()) else {
-                    return answered(&procedure, &values);
-                };
-                let answer: Answer = decode(&answer).map_err(|error| txn_error(&error))?;
-                return answered(&procedure, &answer.tell(executor)?);
-            }
-            Err(error) => error,
-        };
+        if !alone {
+            return Err(error);
+        }
         executor.context_mut().fail(&error);
-        if error.sqlstate != SqlState::SERIALIZATION_FAILURE || !again.pause().await {
+        // What the routine itself has committed must not happen twice.
+        if error.sqlstate != SqlState::SERIALIZATION_FAILURE
+            || executor.context().commits() != commits
+            || !again.pause().await
+        {
             return Err(error);
         }
         executor.context().begin_catalog().await?;
         executor.context_mut().count_retry(&error);
         executor.context_mut().take_notices();
     }
+}
+
+async fn attempt_block(
+    executor: &mut dyn Executor,
+    body: &str,
+    caller: Caller,
+) -> Result<Called, SqlError> {
+    let name = "inline_code_block".to_owned();
+    let block =
+        ProcedureInfo { id: 0, name: name.clone(), arguments: Vec::new(), body: body.to_owned() };
+    let program = Program { signature: name, ..read(&executor.context().scope(), &block)? };
+    let mut run = Run::new(&program, Vec::new())?;
+    run.may_end_transaction = caller != Caller::Transaction;
+    run.procedure(executor, 0).await.map(|(values, _)| (Arc::new(block), values))
 }
 
 fn answered(procedure: &ProcedureInfo, values: &[ScalarValue]) -> Result<Outcome, SqlError> {
@@ -199,14 +266,13 @@ fn answered(procedure: &ProcedureInfo, values: &[ScalarValue]) -> Result<Outcome
     Ok(Outcome::Rows { columns, batches, tag: "CALL", counted: false })
 }
 
-/// Runs a procedure in the session's transaction, which consists of nothing else if it `repeats`; its arguments, as they
-/// are then.
-async fn attempt(
+/// Runs a procedure in the session's transaction.
+pub(super) async fn attempt(
     executor: &mut dyn Executor,
     call: &ast::Function,
     parameters: &Parameters,
-    repeats: bool,
-) -> Result<(Arc<ProcedureInfo>, Vec<ScalarValue>), SqlError> {
+    caller: Caller,
+) -> Result<Called, SqlError> {
     let name = named(&call.name)?;
     let procedure =
         executor.context().catalog().procedure(&name).cloned().ok_or_else(|| missing(&name))?;
@@ -223,7 +289,7 @@ async fn attempt(
     for (expr, pg_type) in arguments {
         values.push(query::evaluate(executor.context_mut(), &expr, parameters, pg_type).await?);
     }
-    let repeats = repeats
+    let repeats = caller == Caller::Client
         && executor.context().temporary_schema().is_none()
         && !executor.context().resources().protocol.has_leaders()
         && program.is_closed(&scope)
@@ -231,8 +297,9 @@ async fn attempt(
         && executor.context().function_calls() == calls
         && !skips_reexecution(executor.context_mut(), procedure.id);
     let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;
-    let done = interpreter::Run::new(&procedure, &program, values, None)?.all(executor).await;
-    let (values, trail) = done?;
+    let mut run = Run::new(&program, values)?;
+    run.may_end_transaction = caller != Caller::Transaction;
+    let (values, trail) = run.procedure(executor, procedure.arguments.len()).await?;
     if let (Some(arguments), Some(txn), Some(began)) =
         (arguments, executor.context().block_txn(), executor.context().began())
     {

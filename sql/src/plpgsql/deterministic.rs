@@ -45,6 +45,11 @@ impl Operations {
         let _ = part.walk(self);
     }
 
+    /// Notes a statement of PL/pgSQL that is outside of the subset.
+    pub(super) fn exclude(&mut self) {
+        self.unlisted = true;
+    }
+
     fn note_type(&mut self, of: &ast::DataType) {
         let name = of.to_string().to_lowercase();
         self.floats |= ["float", "real", "double"].iter().any(|float| name.contains(float));

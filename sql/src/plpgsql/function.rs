@@ -1,18 +1,16 @@
 //! Calls a user function.
-//!
-//! A function is compiled like a procedure, with one more variable for its result. The statements of a
-//! function in SQL become steps, the last of which selects into that variable.
 
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::FunctionInfo;
-use meridian_sql_types::assign::assign;
-use meridian_sql_types::{PgType, SqlError, SqlState};
+use meridian_sql_parser::statement::definition::Mode;
+use meridian_sql_types::{SqlError, SqlState};
 
-use super::interpreter::{Run, null};
+use super::interpreter::{Results, Run, null};
 use super::program::Program;
 use super::{Executor, read_function};
+use crate::expr::result_shape::{ListCall, ResultShape};
 use crate::plan::Scope;
 use crate::plan::cache::CacheKey;
 
@@ -26,35 +24,42 @@ fn program(scope: &Scope, function: &FunctionInfo) -> Result<Arc<Program>, SqlEr
     scope.cached(CacheKey::of_object(scope, function.routine.id), || read_function(scope, function))
 }
 
-/// Whether a function names a relation or calls another user function.
+/// Whether a function may read or write tables.
 pub(crate) fn uses_tables(scope: &Scope, id: u64) -> Result<bool, SqlError> {
     // An error in its text is reported if it is called.
     let program = program(scope, function(scope, id)?);
-    Ok(program.is_ok_and(|it| it.calls_functions || !it.relations.is_empty()))
+    Ok(program.is_ok_and(|it| it.may_use_any_table || !it.relations.is_empty()))
 }
 
 /// Runs the function with this id in the session's transaction.
 pub(crate) async fn call_function(
     executor: &mut dyn Executor,
     id: u64,
-    arguments: Vec<ScalarValue>,
+    mut arguments: Vec<ScalarValue>,
 ) -> Result<ScalarValue, SqlError> {
     let scope = executor.context().scope();
     let function = function(&scope, id)?;
     scope.require_execute(id, ("function", &function.routine.name))?;
-    if function.traits.strict && arguments.iter().any(ScalarValue::is_null) {
-        return null(function.returns);
-    }
-    let program = program(&scope, function)?;
-    match Run::new(&function.routine, &program, arguments, None)?.result(executor).await? {
-        _ if function.returns == PgType::Void => {
-            Ok(ScalarValue::Utf8((!function.traits.is_sql).then(String::new)))
+    let (routine, inputs) = (&function.routine, function.routine.inputs().count());
+    let list_call = match arguments.get(inputs..) {
+        Some([]) => None,
+        Some([ScalarValue::Utf8(Some(text))]) => ListCall::parse(&scope.snapshot, text),
+        _ => return Err(SqlError::internal("a function is called with other arguments")),
+    };
+    arguments.truncate(inputs);
+    let shape = ResultShape::of(&scope.snapshot, function)
+        .called_as(&list_call.clone().unwrap_or_default());
+    let mut results = Results::new(shape);
+    if !(function.traits.strict && arguments.iter().any(ScalarValue::is_null)) {
+        if !function.traits.is_sql {
+            for (at, output) in
+                routine.arguments.iter().enumerate().filter(|(_, it)| it.mode == Mode::Out)
+            {
+                arguments.insert(at, null(output.pg_type)?);
+            }
         }
-        Some(value) if value.data_type() == function.returns.arrow_type() => Ok(value),
-        Some(value) => assign(&value, function.returns, function.returns, "result", &scope.format),
-        None => Err(SqlError::new(
-            SqlState::FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
-            "control reached end of function without RETURN",
-        )),
+        let program = program(&scope, function)?;
+        results = Run::new(&program, arguments)?.function(executor, function, results).await?;
     }
+    results.into_value(list_call.as_ref())
 }

@@ -1,6 +1,6 @@
-//! Stored procedures in a subset of PL/pgSQL (PostgreSQL's manual, chapter 43): variables, queries,
-//! conditions, loops and errors. CALL runs one as a transaction, or as part of the current one, in
-//! one round trip from the client.
+//! Functions, procedures and DO blocks in PL/pgSQL (PostgreSQL's manual, chapter 43), and functions in SQL.
+//! [`parser`] compiles a text into a [`program`], which the [`interpreter`] runs in the caller's transaction.
+//! `docs/routines.md` lists what is supported.
 //!
 //! ```sql
 //! CREATE PROCEDURE transfer(source int, target int, amount numeric, INOUT rest numeric)
@@ -22,14 +22,14 @@
 //!
 //! # Caveats
 //!
-//! * Procedures are in `public`, cannot be overloaded, and cannot call each other.
+//! * Procedures are in `public`, and no routine can be overloaded.
 //! * A procedure that names no table can be stale.
 //! * Under Calvin, a re-executed procedure ([`deterministic`]) is limited to the statements of its first
 //!   run ([`budget`]). One of them may still meet far more rows, and later transactions wait for it.
-//! * There are no EXCEPTION blocks, cursors, EXECUTE or COMMIT.
 
 mod budget;
 mod call;
+mod conditions;
 mod deterministic;
 mod function;
 mod interpreter;
@@ -39,7 +39,7 @@ mod program;
 mod reexecution;
 mod routing;
 
-pub(crate) use call::{call, describe};
+pub(crate) use call::{call, describe, run_block};
 pub(crate) use function::{call_function, uses_tables};
 pub(crate) use reexecution::{SentNotice, reexecute};
 pub(crate) use routing::{needs_gateway, route};
@@ -50,10 +50,11 @@ use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_sql_catalog::{FunctionInfo, PUBLIC, ProcedureInfo};
-use meridian_sql_parser::{Statement, fold};
+use meridian_sql_parser::{Kind, Statement, fold};
 use meridian_sql_types::{PgType, SqlError};
 
 use self::program::Program;
+use crate::bind::Unbound;
 use crate::context::StatementContext;
 use crate::outcome::Outcome;
 use crate::plan::Scope;
@@ -81,6 +82,22 @@ fn without_position(mut error: SqlError) -> SqlError {
     error
 }
 
+/// Refuses the statements that no routine can run, and changes in a function that `is_read_only`.
+fn check_statement(statement: &Statement, is_read_only: bool) -> Result<(), SqlError> {
+    let ast = statement.ast().map(AsRef::as_ref);
+    let refused = match statement.kind() {
+        _ if statement.as_of().is_some() => "AS OF SYSTEM TIME in a procedure is not supported",
+        Kind::Control(_) => "unsupported transaction command in PL/pgSQL",
+        Kind::Copy(_) => "cannot COPY to/from client in PL/pgSQL",
+        Kind::Cursor(_) => "SQL statements on cursors are not supported in a routine",
+        _ if is_read_only && ast.and_then(Unbound::of).is_none_or(|it| it.writes()) => {
+            "a statement that writes is not allowed in a non-volatile function"
+        }
+        _ => return Ok(()),
+    };
+    Err(SqlError::unsupported(refused))
+}
+
 /// The name of a procedure, which is in `public`.
 pub(crate) fn named(name: &ast::ObjectName) -> Result<String, SqlError> {
     let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
@@ -93,7 +110,7 @@ pub(crate) fn named(name: &ast::ObjectName) -> Result<String, SqlError> {
     }
 }
 
-/// Runs the SQL statements of a procedure. The session implements it.
+/// Runs the SQL statements of a routine. The session implements it.
 pub(crate) trait Executor: Send + Sync {
     fn context(&self) -> &StatementContext;
 

@@ -9,12 +9,12 @@ use std::ops::ControlFlow;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{self, VisitorMut};
 use meridian_sql_parser::column_name::name_of;
-use meridian_sql_parser::fold;
 use meridian_sql_parser::parameters::placeholder;
 use meridian_sql_parser::walk::WalkMut;
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
-use super::program::{Kind, Part, Use, Variable};
+use super::program::{Kind, Part, Target, Use, Variable};
 use crate::plan::Scope;
 
 /// Marks what an ORDER BY or GROUP BY takes from the SELECT list.
@@ -35,19 +35,71 @@ fn renamed(columns: Columns, alias: Option<&ast::TableAlias>) -> Columns {
         .collect()
 }
 
+/// The variables of one block, loop or routine.
+#[derive(Debug)]
+pub(super) struct Frame {
+    /// The name that qualifies them.
+    label: Option<String>,
+    pub(super) names: BTreeMap<String, usize>,
+}
+
+impl Frame {
+    pub(super) fn labeled(label: Option<String>) -> Self {
+        Self { label, names: BTreeMap::new() }
+    }
+}
+
+/// What a name means that is both a variable's and a column's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Conflict {
+    Error,
+    UseVariable,
+    UseColumn,
+}
+
+/// The variable or field that `[label.]variable[.field]` stands for. Inner frames come first.
+pub(super) fn find(frames: &[Frame], variables: &[Variable], path: &[String]) -> Option<Target> {
+    let in_frame = |frame: &Frame, path: &[String]| {
+        let variable = *frame.names.get(path.first()?)?;
+        match (&path[1..], &variables[variable].kind) {
+            ([], _) => Some(Target { variable, field: None }),
+            ([field], Kind::Row(_) | Kind::Record) => {
+                Some(Target { variable, field: Some(field.clone()) })
+            }
+            _ => None,
+        }
+    };
+    let qualified = |frame: &Frame| {
+        path.split_first().filter(|it| Some(it.0) == frame.label.as_ref()).map(|it| it.1)
+    };
+    let found = frames
+        .iter()
+        .rev()
+        .find_map(|it| in_frame(it, path).or_else(|| in_frame(it, qualified(it)?)));
+    // Released routines may qualify any variable with their own name.
+    found.or_else(|| frames.iter().rev().find_map(|it| in_frame(it, qualified(frames.first()?)?)))
+}
+
+/// The columns that the names of one query can refer to.
+#[derive(Default)]
+struct Level {
+    visible: Columns,
+    /// Those of the FROM items that were visited, which a lateral item can refer to.
+    earlier: Columns,
+    /// What `visible` is outside of the FROM item that is being visited.
+    outside: Columns,
+}
+
 /// Puts parameters in place of variables.
 pub(super) struct Names<'n> {
-    pub(super) scope: &'n Scope,
-    pub(super) procedure: &'n str,
-    pub(super) variables: &'n [Variable],
-    /// What names stand for, in this block and those around it.
-    pub(super) frames: &'n [BTreeMap<String, usize>],
+    scope: &'n Scope,
+    variables: &'n [Variable],
+    frames: &'n [Frame],
+    conflict: Conflict,
     /// What the parameters are.
     pub(super) uses: Vec<Use>,
-    /// As in a function in SQL, a name is a column if it can be one.
-    pub(super) columns_win: bool,
-    /// The columns of the queries around a name.
-    levels: Vec<Columns>,
+    /// The queries around a name.
+    levels: Vec<Level>,
     /// What queries in WITH select, by their names.
     with: BTreeMap<String, Columns>,
     /// What INSERTs take their rows from: there the table's own columns are unknown.
@@ -57,27 +109,12 @@ pub(super) struct Names<'n> {
 impl<'n> Names<'n> {
     pub(super) fn new(
         scope: &'n Scope,
-        procedure: &'n str,
         variables: &'n [Variable],
-        frames: &'n [BTreeMap<String, usize>],
+        frames: &'n [Frame],
+        conflict: Conflict,
     ) -> Self {
-        let (uses, levels, sources) = (Vec::new(), Vec::new(), Vec::new());
-        let with = BTreeMap::new();
-        Self {
-            scope,
-            procedure,
-            variables,
-            frames,
-            uses,
-            columns_win: false,
-            levels,
-            with,
-            sources,
-        }
-    }
-
-    fn find(&self, name: &str) -> Option<usize> {
-        self.frames.iter().rev().find_map(|frame| frame.get(name).copied())
+        let (uses, levels, with, sources) = Default::default();
+        Self { scope, variables, frames, conflict, uses, levels, with, sources }
     }
 
     fn of_table(&self, name: &ast::ObjectName) -> Columns {
@@ -172,7 +209,11 @@ impl<'n> Names<'n> {
                 // In PL/pgSQL, a variable that is named like a function is not taken for ambiguous.
                 let is_column =
                     matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_));
-                vec![name_of(expr, 0).filter(|_| is_column || self.columns_win).unwrap_or_default()]
+                vec![
+                    name_of(expr, 0)
+                        .filter(|_| is_column || self.conflict == Conflict::UseColumn)
+                        .unwrap_or_default(),
+                ]
             }
             ast::SelectItem::ExprWithAlias { alias, .. } => vec![fold(alias)],
             ast::SelectItem::ExprWithAliases { .. } => Columns::new(),
@@ -211,56 +252,162 @@ impl<'n> Names<'n> {
 
     /// The variable that an expression stands for, if it stands for one.
     fn meant(&self, expr: &ast::Expr) -> Result<Option<Use>, SqlError> {
-        let whole = |variable| Some(Use { variable, part: Part::All });
-        let (name, field) = match expr {
-            // The first is FOUND.
-            ast::Expr::Value(_) => return Ok(placeholder(expr).and_then(|own| whole(own + 1))),
-            ast::Expr::Identifier(name) => (fold(name), None),
-            ast::Expr::CompoundIdentifier(path) => match path.as_slice() {
-                [of, name] if fold(of) == self.procedure => {
-                    return Ok(self.find(&fold(name)).and_then(whole));
-                }
-                [record, field] => (fold(record), Some(fold(field))),
-                _ => return Ok(None),
-            },
+        let path = match expr {
+            // The first variable is FOUND.
+            ast::Expr::Value(_) => {
+                return Ok(placeholder(expr).map(|it| Use { variable: it + 1, part: Part::All }));
+            }
+            ast::Expr::Identifier(name) => vec![fold(name)],
+            ast::Expr::CompoundIdentifier(path) => path.iter().map(fold).collect(),
             _ => return Ok(None),
         };
-        let Some(variable) = self.find(&name) else { return Ok(None) };
-        if let Some(field) = field {
-            let is_record = self.variables[variable].kind == Kind::Record;
-            return Ok(is_record.then_some(Use { variable, part: Part::Field(field) }));
-        }
-        if self.levels.iter().any(|columns| columns.contains(&name)) {
-            if self.columns_win {
-                return Ok(None);
+        let Some(Target { variable, field }) = find(self.frames, self.variables, &path) else {
+            return Ok(None);
+        };
+        let is_column =
+            path.len() == 1 && self.levels.iter().any(|it| it.visible.contains(&path[0]));
+        match self.conflict {
+            Conflict::UseColumn if is_column => Ok(None),
+            Conflict::Error if is_column => {
+                let message = format!("column reference \"{}\" is ambiguous", path[0]);
+                Err(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message)
+                    .detail("It could refer to either a PL/pgSQL variable or a table column.")
+                    .hint("Give the variable another name, or write the column as table.column."))
             }
-            let message = format!("column reference \"{name}\" is ambiguous");
-            return Err(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message)
-                .detail("It could refer to either a PL/pgSQL variable or a table column.")
-                .hint("Give the variable another name, or write the column as table.column."));
+            _ => Ok(Some(Use { variable, part: field.map_or(Part::All, Part::Field) })),
         }
-        Ok(whole(variable))
     }
 
-    /// The element of an array that an expression stands for, where variables tell which: so a statement has it as one
-    /// parameter, and may look a key up with it.
+    /// The element of an array variable that an expression stands for, if its subscript is a variable or
+    /// a number. The statement then has it as one parameter, and may look a key up with it.
     fn element(&self, expr: &ast::Expr) -> Result<Option<Use>, SqlError> {
         let ast::Expr::CompoundFieldAccess { root, access_chain } = expr else { return Ok(None) };
         let [ast::AccessExpr::Subscript(ast::Subscript::Index { index })] = access_chain.as_slice()
         else {
             return Ok(None);
         };
-        let (ast::Expr::Identifier(_), ast::Expr::Identifier(_)) = (root.as_ref(), index) else {
-            return Ok(None);
+        let whole = |expr| {
+            let found = self.meant(expr)?.filter(|it| it.part == Part::All);
+            Ok::<_, SqlError>(found.map(|it| (it.variable, &self.variables[it.variable].kind)))
         };
-        let (Some(array), Some(index)) = (self.meant(root)?, self.meant(index)?) else {
-            return Ok(None);
+        let Some((variable, Kind::Of(PgType::Array(_)))) = whole(root)? else { return Ok(None) };
+        let part = match whole(index)? {
+            Some((index, Kind::Of(PgType::Int4))) => Some(Part::Element(index)),
+            _ => index.to_string().parse().ok().map(Part::ElementAt),
         };
-        let of = |own: &Use| self.variables[own.variable].kind;
-        let fits = matches!(of(&array), Kind::Of(PgType::Array(_)))
-            && of(&index) == Kind::Of(PgType::Int4);
-        let part = Part::Element(index.variable);
-        Ok(fits.then_some(Use { variable: array.variable, part }))
+        Ok(part.map(|part| Use { variable, part }))
+    }
+
+    /// The fields that `name.*` stands for, if the name is that of a row variable.
+    fn expanded(&self, name: &ast::ObjectName) -> Result<Option<Vec<ast::Expr>>, SqlError> {
+        let idents: Vec<_> = name.0.iter().filter_map(|it| it.as_ident().cloned()).collect();
+        let found = find(self.frames, self.variables, &Vec::from_iter(idents.iter().map(fold)));
+        let is_table = idents
+            .last()
+            .is_some_and(|name| self.levels.iter().any(|it| it.visible.contains(&fold(name))));
+        let field = |name: &str| {
+            ast::Expr::CompoundIdentifier([&idents[..], &[build::quoted(name)]].concat())
+        };
+        match found
+            .filter(|it| it.field.is_none() && !is_table)
+            .map(|it| &self.variables[it.variable].kind)
+        {
+            Some(Kind::Row(columns)) => {
+                Ok(Some(columns.iter().map(|(name, _)| field(name)).collect()))
+            }
+            Some(Kind::Record) => {
+                Err(SqlError::unsupported("expanding a variable of type record is not supported")
+                    .hint("Name its fields, or declare it with a table's row type."))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Expands the row variables of a select list, and names the columns that are variables.
+    fn name_items(&self, items: &mut Vec<ast::SelectItem>) -> Result<(), SqlError> {
+        use ast::SelectItemQualifiedWildcardKind::ObjectName;
+        for item in std::mem::take(items) {
+            let values = match &item {
+                ast::SelectItem::QualifiedWildcard(ObjectName(name), _) => self.expanded(name)?,
+                ast::SelectItem::UnnamedExpr(expr) => self.meant(expr)?.map(|_| vec![expr.clone()]),
+                _ => None,
+            };
+            let named = |expr| match name_of(&expr, 0) {
+                Some(name) => ast::SelectItem::ExprWithAlias { expr, alias: build::quoted(&name) },
+                None => ast::SelectItem::UnnamedExpr(expr),
+            };
+            items.extend(
+                values.map_or_else(|| vec![item], |all| all.into_iter().map(named).collect()),
+            );
+        }
+        Ok(())
+    }
+
+    /// Expands the row variables in the rows of VALUES.
+    fn expand_values(&self, body: &mut ast::SetExpr) -> Result<(), SqlError> {
+        let ast::SetExpr::Values(values) = body else { return Ok(()) };
+        for row in &mut values.rows {
+            for value in std::mem::take(&mut row.content) {
+                let fields = match &value {
+                    ast::Expr::QualifiedWildcard(name, _) => self.expanded(name)?,
+                    _ => None,
+                };
+                row.content.extend(fields.unwrap_or_else(|| vec![value]));
+            }
+        }
+        Ok(())
+    }
+
+    /// Elsewhere `name.*` is the whole row variable, except that ROW takes its fields one by one.
+    fn replace_wildcards(&self, expr: &mut ast::Expr) -> Result<(), SqlError> {
+        use ast::FunctionArg::Unnamed;
+        let whole = |name: &ast::ObjectName| {
+            let path: Vec<_> = name.0.iter().filter_map(|it| it.as_ident().cloned()).collect();
+            let found = find(self.frames, self.variables, &Vec::from_iter(path.iter().map(fold)))?;
+            let is_row = found.field.is_none()
+                && !matches!(self.variables[found.variable].kind, Kind::Of(_));
+            let is_table =
+                self.levels.iter().any(|it| it.visible.contains(&fold(&path[path.len() - 1])));
+            (is_row && !is_table).then(|| match path.as_slice() {
+                [name] => ast::Expr::Identifier(name.clone()),
+                _ => ast::Expr::CompoundIdentifier(path),
+            })
+        };
+        match expr {
+            ast::Expr::QualifiedWildcard(name, _) => {
+                if let Some(row) = whole(name) {
+                    *expr = row;
+                }
+            }
+            ast::Expr::Function(ast::Function {
+                name,
+                args: ast::FunctionArguments::List(list),
+                ..
+            }) => {
+                let is_constructor = name.to_string().eq_ignore_ascii_case("row");
+                for argument in std::mem::take(&mut list.args) {
+                    let values = match &argument {
+                        Unnamed(ast::FunctionArgExpr::QualifiedWildcard(name))
+                            if is_constructor =>
+                        {
+                            self.expanded(name)?
+                        }
+                        Unnamed(ast::FunctionArgExpr::QualifiedWildcard(name)) => {
+                            whole(name).map(|it| vec![it])
+                        }
+                        _ => None,
+                    };
+                    match values {
+                        Some(values) => list.args.extend(
+                            values.into_iter().map(|it| Unnamed(ast::FunctionArgExpr::Expr(it))),
+                        ),
+                        None => list.args.push(argument),
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// The parameter for a use.
@@ -280,6 +427,10 @@ fn mark(expr: &mut ast::Expr, selected: &Columns) {
     {
         *name = ast::Ident { quote_style: Some(SELECTED), ..ast::Ident::new(fold(name)) };
     }
+}
+
+fn flow(result: Result<(), SqlError>) -> ControlFlow<SqlError> {
+    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
 }
 
 impl VisitorMut for Names<'_> {
@@ -303,7 +454,37 @@ impl VisitorMut for Names<'_> {
             let selected = selected.into_iter().filter(|name| !columns.contains(name)).collect();
             all.iter_mut().for_each(|own| mark(own, &selected));
         }
-        self.levels.push(columns);
+        self.levels.push(Level { visible: columns, ..Level::default() });
+        flow(self.expand_values(&mut query.body))
+    }
+
+    fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<SqlError> {
+        flow(self.name_items(&mut select.projection))
+    }
+
+    /// A FROM item does not see its own columns, nor later ones.
+    fn pre_visit_table_factor(&mut self, factor: &mut ast::TableFactor) -> ControlFlow<SqlError> {
+        let visible = match (&*factor, self.levels.last()) {
+            (ast::TableFactor::NestedJoin { .. }, _) | (_, None) => {
+                return ControlFlow::Continue(());
+            }
+            (ast::TableFactor::Derived { lateral: false, .. }, _) => Columns::new(),
+            (_, Some(level)) => level.earlier.clone(),
+        };
+        let own = self.of_factor(factor);
+        if let Some(level) = self.levels.last_mut() {
+            level.outside = std::mem::replace(&mut level.visible, visible);
+            level.earlier.extend(own);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut ast::TableFactor) -> ControlFlow<SqlError> {
+        if let Some(level) = self.levels.last_mut()
+            && !matches!(factor, ast::TableFactor::NestedJoin { .. })
+        {
+            level.visible = std::mem::take(&mut level.outside);
+        }
         ControlFlow::Continue(())
     }
 
@@ -320,8 +501,7 @@ impl VisitorMut for Names<'_> {
             }
             self.sources.push(source);
         }
-        let columns = self.of_write(statement);
-        self.levels.push(columns);
+        self.levels.push(Level { visible: self.of_write(statement), ..Level::default() });
         ControlFlow::Continue(())
     }
 
@@ -334,6 +514,7 @@ impl VisitorMut for Names<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<SqlError> {
+        flow(self.replace_wildcards(expr))?;
         match self.element(expr) {
             Ok(Some(own)) => {
                 let name = ast::Ident::new(self.parameter(own));

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
 use super::call::row;
-use super::{Executor, compiled, interpreter};
+use super::interpreter::Run;
+use super::{Executor, compiled};
 use crate::context::{SessionParameters, StatementContext};
 use crate::error_mapping::{is_of_the_server, panicked, sql_error};
 use crate::plan::Resources;
@@ -161,9 +162,9 @@ async fn run_once(
         open(StatementContext::deterministic(resources, parameters, (txn, catalog), call.began)?);
     let program = compiled(&*executor, &procedure)?;
     let values = unpack(&call.arguments)?;
-    let done = interpreter::Run::new(&procedure, &program, values, Some(&call.trail))?
-        .all(&mut *executor)
-        .await;
+    let mut run = Run::new(&program, values)?;
+    run.first = Some(&call.trail);
+    let done = run.procedure(&mut *executor, procedure.arguments.len()).await;
     *notices = executor.context_mut().take_notices();
     pack(&procedure, &done?.0)
 }

@@ -15,7 +15,7 @@ use meridian_txn::TabletDescriptor;
 
 use super::call::arguments;
 use super::interpreter::{Run, prepare};
-use super::program::{Over, Part, Program, Sql, Step, Use, What};
+use super::program::{Action, Over, Part, Program, Query, Sql, Step, Use, What};
 use super::{Executor, compiled, named};
 use crate::bind::defaults::default_of;
 use crate::bind::{RowRules, Unbound};
@@ -48,7 +48,7 @@ pub(crate) async fn route(
         let expr = Some(expr).filter(|it| !scope.needs_session(it.as_ref()))?;
         values.push(evaluator.argument(&expr, pg_type).await.ok()?);
     }
-    let run = Run::new(procedure, &program, values, None).ok()?;
+    let run = Run::new(&program, values).ok()?;
     let (mut first, mut majority) = (None::<Route>, 0);
     for sql in statements.into_iter().take(MOST_STATEMENTS) {
         let Some(tablets) =
@@ -129,18 +129,18 @@ fn is_portable(scope: &Scope, name: &ast::ObjectName) -> bool {
 /// The SQL statements of some steps, in the order of the text.
 fn collect<'p>(steps: &'p [Step], found: &mut Vec<&'p Sql>) {
     for step in steps {
-        if let What::Sql(sql, _) | What::Perform(sql) | What::Loop(_, Over::Query(_, sql), _) =
-            &step.what
+        if let What::Action(Action::Sql(Query::Static(sql), _) | Action::Perform(sql))
+        | What::Loop(_, Over::Query(_, Query::Static(sql)), _) = &step.what
         {
             found.push(sql);
         }
         match &step.what {
-            What::Loop(_, _, body) | What::Block(_, body) => collect(body, found),
-            What::If(branches, otherwise) => branches
-                .iter()
-                .map(|(_, body)| body)
-                .chain([otherwise])
-                .for_each(|it| collect(it, found)),
+            What::Loop(_, _, body) => collect(body, found),
+            What::Block(block) => collect(&block.steps, found),
+            What::If(branches) | What::Case(_, branches) => {
+                let bodies = branches.cases.iter().map(|(_, body)| body);
+                bodies.chain(&branches.otherwise).for_each(|it| collect(it, found));
+            }
             _ => {}
         }
     }

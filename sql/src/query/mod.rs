@@ -143,6 +143,7 @@ async fn try_select(
     let uses = TableUse { reads: bound.may_read(), locks: bound.query()?.locking.clause.is_some() };
     context.begin_reads(&bound.effects.locks, uses).await?;
     let (execution, mut requests) = execution_calling(context, routines);
+    requests.is_query = true;
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     let (Shape { columns, schema }, output) =
         open(context, &bound, (&execution, &mut requests), &evaluator).await?;
@@ -210,6 +211,7 @@ pub(crate) async fn evaluate(
     let reads = !(is_literal(expr) || matches!(expr, ast::Expr::Value(_)));
     context.begin_reads(&BTreeMap::new(), TableUse { reads, locks: reads }).await?;
     let (scope, (execution, mut requests)) = (context.scope(), context.execution());
+    requests.is_query = true;
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     context.serve(&mut requests, evaluator.argument(expr, pg_type)).await
 }

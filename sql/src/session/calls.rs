@@ -41,7 +41,7 @@ impl Host for SessionHost {
     ) -> BoxFuture<'a, Result<ScalarValue, SqlError>> {
         match routine {
             Routine::Function { id, .. } => Box::pin(async move {
-                let mut nested = Nested { context };
+                let mut nested = Nested { context, host: self };
                 plpgsql::call_function(&mut nested, id, arguments).await
             }),
             Routine::BlockingPids

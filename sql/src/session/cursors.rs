@@ -11,13 +11,11 @@ use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 use super::Session;
 use crate::bind::Unbound;
 use crate::context::Series;
+use crate::exec::cursors::Options;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
 use crate::prepared::Prepared;
 use crate::query;
-
-/// How many cursors a session may have.
-const MOST: usize = 1_000;
 
 impl Session {
     /// The columns that a statement about a cursor answers.
@@ -74,8 +72,7 @@ impl Session {
                 self.context.cursors().fetch(cursor, *direction, *moves).await
             }
             CursorStatement::Close(Some(name)) => {
-                self.context.cursors().find(name)?;
-                self.context.cursors().all().remove(name);
+                self.context.cursors().close(name)?;
                 done("CLOSE CURSOR")
             }
             CursorStatement::Close(None) => {
@@ -120,15 +117,7 @@ impl Session {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
-        if self.context.cursors().all().contains_key(name) {
-            let message = format!("cursor \"{name}\" already exists");
-            return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, message));
-        }
-        if self.context.cursors().all().len() >= MOST {
-            let message = format!("a session can have at most {MOST} cursors");
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .hint("Close those that are no longer needed."));
-        }
+        self.context.cursors().admit(name)?;
         self.context.use_block().await?;
 
         let outcome = query::select(&mut self.context, &Unbound::query(query), parameters).await?;
@@ -137,7 +126,8 @@ impl Session {
         };
         self.context.confirm_catalog().await?;
         let created = self.context.tablets().now().middle();
-        self.context.cursors().open(declare, statement, created, columns, batches);
+        let options = Options { binary: declare.binary, scroll: scrolls, hold: *hold };
+        self.context.cursors().open((name, options), statement, created, columns, batches);
         if alone {
             if let Err(error) = self.context.cursors().hold().await {
                 self.context.cursors().all().remove(name);

@@ -6,12 +6,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 
+use futures::future::BoxFuture;
 use meridian_sql_catalog::{temporary_owner, temporary_schema};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use tokio::sync::{Mutex, MutexGuard, mpsc};
 
 use super::Session;
+use super::calls::SessionHost;
 use crate::context::StatementContext;
 use crate::ddl::temporary::drop_schema;
 use crate::plan::Resources;
@@ -130,27 +132,34 @@ impl HoldingsSlot {
     }
 }
 
-impl Session {
+impl SessionHost {
     /// Names the session's temporary schema, and drops those of sessions whose leases have ended.
-    pub(super) async fn allow_temporary(&mut self) -> Result<(), SqlError> {
-        if self.context.temporary_schema().is_some() {
-            return Ok(());
-        }
-        let shared = self.host.holdings.get_or_take(&self.context).await?;
-        let mut own =
-            StatementContext::in_database(self.context.resources(), self.context.database_id())?;
-        for schema in own.refresh(Timestamp::MIN).await?.unrecorded().schemas().keys() {
-            if let Some(session) = temporary_owner(schema)
-                && shared.lease.has_ended(session).await?
-            {
-                drop_schema(&mut own, schema, true).await?;
+    pub(super) fn allow_temporary<'a>(
+        &'a self,
+        context: &'a mut StatementContext,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            if context.temporary_schema().is_some() {
+                return Ok(());
             }
-        }
-        shared.has_temporary_schema.store(true, Ordering::Relaxed);
-        self.context.set_temporary_schema(Some(temporary_schema(shared.lease.id)));
-        Ok(())
+            let shared = self.holdings.get_or_take(context).await?;
+            let mut own =
+                StatementContext::in_database(context.resources(), context.database_id())?;
+            for schema in own.refresh(Timestamp::MIN).await?.unrecorded().schemas().keys() {
+                if let Some(session) = temporary_owner(schema)
+                    && shared.lease.has_ended(session).await?
+                {
+                    drop_schema(&mut own, schema, true).await?;
+                }
+            }
+            shared.has_temporary_schema.store(true, Ordering::Relaxed);
+            context.set_temporary_schema(Some(temporary_schema(shared.lease.id)));
+            Ok(())
+        })
     }
+}
 
+impl Session {
     /// Refuses a statement once, if other sessions may have taken over what this one holds.
     pub(super) async fn check_lease(&mut self) -> Result<(), SqlError> {
         let Some(shared) = self.host.holdings.get().filter(|own| !own.lease.is_valid()) else {

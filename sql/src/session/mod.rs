@@ -1,13 +1,14 @@
 //! A client's session, which dispatches each statement to the module that runs it.
 //!
-//! A new statement gets an arm in `Session::run`. If sqlparser lacks its syntax, it also gets a
-//! [`Kind`] in the parser crate, and an arm in `Session::dispatch`.
+//! A new statement gets an arm in `Session::run`. If sqlparser lacks its syntax, it becomes a
+//! [`Command`] in the parser crate, with an arm in `Session::dispatch` or in `ddl`.
 
 mod auto_parameters;
 mod backends;
 mod calls;
 mod copy;
 pub(crate) mod cursors;
+mod definitions;
 mod describe;
 mod forward;
 mod holdings;
@@ -33,10 +34,10 @@ use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use meridian_sql_parser as parser;
+use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::copy::{Copying, Source};
-use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_parser::{Kind, Statement};
-use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_txn::ClientSession;
 
@@ -56,7 +57,7 @@ use crate::plan::{Parameters, Resources};
 
 use crate::prepared::Prepared;
 use crate::query::routing::Route;
-use crate::{ddl, explain, plpgsql, query, write};
+use crate::{explain, plpgsql, query, write};
 
 /// One client's session.
 #[derive(Debug)]
@@ -229,8 +230,15 @@ impl Session {
         parameters: &Parameters,
         series: Series,
     ) -> Result<Outcome, SqlError> {
-        match prepared.statement().kind() {
-            Kind::Sql(ast) => self.run(prepared, ast, parameters, series).await,
+        let (statement, alone) =
+            (prepared.statement(), series == Series::Alone && !self.context.in_block());
+        if let Some(Command::Do(body)) = statement.command() {
+            return plpgsql::run_block(self, body, alone).await;
+        }
+        match statement.kind() {
+            Kind::Sql(ast) if !definitions::is_definition(statement) => {
+                self.run(prepared, ast, parameters, series).await
+            }
             Kind::Control(control) => self.context.control(control, series).await,
             Kind::Copy(copying) => self.run_copy(copying, series).await,
             Kind::Cursor(cursor) => {
@@ -239,51 +247,11 @@ impl Session {
                 same_columns(prepared, &outcome)?;
                 Ok(outcome)
             }
-            Kind::Definition(_) if !prepared.statement().steps().is_empty() => {
-                self.context.check_may_write("ALTER TABLE")?;
-                let alone = series == Series::Alone && !self.context.in_block();
-                Box::pin(ddl::run_steps(&mut self.context, prepared.statement().steps(), alone))
-                    .await
-            }
-            Kind::Definition(own) => {
-                Box::pin(self.run_definition(own, prepared.statement().lock_mode(), series)).await
+            Kind::Sql(_) | Kind::Definition(_) => {
+                Box::pin(definitions::run(&mut self.context, &self.host, statement, alone)).await
             }
             Kind::Empty => Ok(Outcome::Empty),
         }
-    }
-
-    async fn run_definition(
-        &mut self,
-        definition: &Definition,
-        lock_mode: Option<usize>,
-        series: Series,
-    ) -> Result<Outcome, SqlError> {
-        let (alone, tag) = (series == Series::Alone && !self.context.in_block(), definition.tag());
-        let outside = || {
-            SqlError::new(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                format!("{tag} can only be used in transaction blocks"),
-            )
-        };
-        match definition {
-            Definition::Lock { .. } if alone => return Err(outside()),
-            Definition::SetConstraints { .. } if alone => self.context.notice(Notice {
-                severity: "WARNING",
-                ..Notice::new(outside().sqlstate, outside().message.clone())
-            }),
-            Definition::Lock { .. } | Definition::SetConstraints { .. } => {}
-            Definition::Maintenance { vacuums: true, .. } => {
-                self.context.check_outside(tag)?;
-                self.context.check_may_write(tag)?;
-            }
-            _ => self.context.check_may_write(tag)?,
-        }
-        if let Definition::TableAs(new) = definition
-            && ddl::temporary::is_meant(&new.table.name, new.table.temporary)
-        {
-            self.allow_temporary().await?;
-        }
-        ddl::define(&mut self.context, definition, lock_mode, alone).await
     }
 
     async fn run_write(
@@ -370,29 +338,6 @@ impl Session {
             return same_columns(prepared, &outcome).map(|()| outcome);
         }
         match ast {
-            ast::Statement::AlterTable(alter)
-                if alter.operations.iter().any(|operation| {
-                    matches!(operation, ast::AlterTableOperation::SetOptionsParens { .. })
-                }) =>
-            {
-                self.context.check_may_write("ALTER TABLE")?;
-                self.context.stand_alone("ALTER TABLE ... SET").await?;
-                ddl::place_table(&mut self.context, alter).await
-            }
-            ast::Statement::CreateTable(_)
-            | ast::Statement::CreateView(_)
-            | ast::Statement::CreateIndex(_)
-            | ast::Statement::CreateSequence { .. }
-            | ast::Statement::AlterTable(_)
-            | ast::Statement::Drop { .. }
-            | ast::Statement::Truncate(_) => {
-                self.context.check_may_write(&ddl::tag(ast))?;
-                if ddl::temporary::is_created_by(ast) {
-                    Box::pin(self.allow_temporary()).await?;
-                }
-                let alone = series == Series::Alone && !self.context.in_block();
-                ddl::run(&mut self.context, ast, alone).await
-            }
             ast::Statement::Explain { .. } => match self.explained_execute(ast).await? {
                 Some((ast, parameters)) => {
                     self.run_explain(prepared, &ast, &parameters, series).await
@@ -410,7 +355,7 @@ impl Session {
                     self.context.open_series();
                 }
                 if let Some((role, local)) = utility::role_set_by(other)? {
-                    return Box::pin(utility::set_role(self, &role, local)).await;
+                    return Box::pin(utility::set_role(&mut self.context, &role, local)).await;
                 }
                 if let ast::Statement::Discard {
                     object_type: own @ (ast::DiscardObject::ALL | ast::DiscardObject::TEMP),

@@ -6,30 +6,26 @@ use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_sql_parser::Statement;
+use meridian_sql_parser::statement::command::Command;
 use meridian_sql_types::{PgType, SqlError};
 
+use super::calls::SessionHost;
 use super::describe::describe;
+use super::{definitions, utility};
 use crate::admin::cluster_call;
 use crate::bind::Unbound;
 use crate::context::StatementContext;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
-use crate::plpgsql::Executor;
+use crate::plpgsql::{self, Executor};
 use crate::prepared::{Prepared, PreparedInner};
-use crate::{query, write};
+use crate::{explain, query, write};
 
 /// The calling statement has opened the transaction block. It also confirms the catalog lookups,
 /// enforces the timeout and handles errors.
 pub(super) struct Nested<'c> {
     pub(super) context: &'c mut StatementContext,
-}
-
-fn syntax(statement: &Statement) -> Result<&ast::Statement, SqlError> {
-    statement.ast().map(AsRef::as_ref).ok_or_else(not_in_function)
-}
-
-fn not_in_function() -> SqlError {
-    SqlError::unsupported("this statement is not supported in a function")
+    pub(super) host: &'c SessionHost,
 }
 
 impl Executor for Nested<'_> {
@@ -47,9 +43,12 @@ impl Executor for Nested<'_> {
         types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
         Box::pin(async move {
-            let mut inner = PreparedInner::of(statement.clone());
-            inner.parameters =
-                describe(&self.context.scope(), Some(&inner), syntax(statement)?, types)?.0;
+            let (mut inner, scope) = (PreparedInner::of(statement.clone()), self.context.scope());
+            inner.parameters = match statement.ast().map(AsRef::as_ref) {
+                Some(ast::Statement::Call(call)) => plpgsql::describe(&scope, call, types)?.0,
+                Some(ast) => describe(&scope, Some(&inner), ast, types)?.0,
+                None => Vec::new(),
+            };
             Ok(Prepared { inner: Arc::new(inner) })
         })
     }
@@ -60,8 +59,10 @@ impl Executor for Nested<'_> {
         values: Vec<ScalarValue>,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
-            let (parameters, statement) =
-                (prepared.arguments(values), prepared.unbound().ok_or_else(not_in_function)?);
+            let parameters = prepared.arguments(values);
+            let Some(statement) = prepared.unbound() else {
+                return Box::pin(self.run_utility(prepared.statement(), &parameters)).await;
+            };
             loop {
                 let point = self.context.restart_point();
                 match self.run(&statement, &parameters).await {
@@ -90,6 +91,31 @@ impl Nested<'_> {
                 Box::pin(call.run(self.context, parameters)).await
             }
             Some(None) => query::select(self.context, statement, parameters).await,
+        }
+    }
+
+    /// Runs a statement that is neither a query nor a write.
+    async fn run_utility(
+        &mut self,
+        statement: &Statement,
+        parameters: &Parameters,
+    ) -> Result<Outcome, SqlError> {
+        if let Some(Command::Do(body)) = statement.command() {
+            return plpgsql::run_block(self, body, false).await;
+        }
+        if definitions::is_definition(statement) {
+            return definitions::run(self.context, self.host, statement, false).await;
+        }
+        match statement.ast().map(AsRef::as_ref) {
+            Some(ast::Statement::Call(call)) => plpgsql::call(self, call, parameters, false).await,
+            Some(ast @ ast::Statement::Explain { .. }) => {
+                explain::explain(self.context, ast, parameters).await
+            }
+            Some(ast) => match utility::role_set_by(ast)? {
+                Some((role, local)) => utility::set_role(self.context, &role, local).await,
+                None => utility::run_in_context(self.context, ast),
+            },
+            None => Err(SqlError::unsupported("this statement is not supported in a function")),
         }
     }
 }

@@ -8,6 +8,7 @@ use meridian_sql_parser::{fold, quote_identifier};
 use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
 
 use super::{Session, named_statements};
+use crate::context::StatementContext;
 use crate::context::authority::NO_ROLE;
 use crate::outcome::{Outcome, result_rows};
 
@@ -44,61 +45,68 @@ pub(super) fn columns(
 
 /// Runs a statement that is neither a query nor a change of tables or rows.
 pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<Outcome, SqlError> {
+    let ast::Statement::Discard { object_type } = statement else {
+        return run_in_context(&mut session.context, statement);
+    };
+    if matches!(object_type, ast::DiscardObject::ALL) {
+        session.context.check_outside("DISCARD ALL")?;
+        session.context.settings_mut().reset("role")?;
+        let changes = session.context.settings_mut().reset_all();
+        session.context.settings_changed(changes);
+        session.forget_all();
+        session.context.cursors().all().clear();
+    }
+    if matches!(object_type, ast::DiscardObject::ALL | ast::DiscardObject::SEQUENCES) {
+        session.context.numbers().discard();
+    }
+    done(&format!("DISCARD {object_type}"))
+}
+
+/// The same for those that a function can run too.
+pub(super) fn run_in_context(
+    context: &mut StatementContext,
+    statement: &ast::Statement,
+) -> Result<Outcome, SqlError> {
     use ast::Statement;
     match statement {
-        Statement::Set(set) => run_set(session, set),
+        Statement::Set(set) => run_set(context, set),
         Statement::Reset(reset) => {
             let changes = match &reset.reset {
-                ast::Reset::ALL => session.context.settings_mut().reset_all(),
+                ast::Reset::ALL => context.settings_mut().reset_all(),
                 ast::Reset::ConfigurationParameter(name) => {
-                    session.context.settings_mut().reset(&object_name(name))?.into_iter().collect()
+                    context.settings_mut().reset(&object_name(name))?.into_iter().collect()
                 }
             };
-            session.context.settings_changed(changes);
+            context.settings_changed(changes);
             done("RESET")
         }
-        Statement::ShowVariable { variable } if is_all(variable) => show_all(session),
+        Statement::ShowVariable { variable } if is_all(variable) => show_all(context),
         Statement::ShowVariable { variable } => {
-            let (name, mut value) = session.context.settings().get(&shown_name(variable))?;
+            let (name, mut value) = context.settings().get(&shown_name(variable))?;
             let shown = match name {
-                "meridian.min_read_timestamp" => Some(session.context.has_seen()),
-                "meridian.gateway_region" => session.context.tablets().own_region(),
-                "meridian.last_commit" => Some(session.context.shown_commit()),
+                "meridian.min_read_timestamp" => Some(context.has_seen()),
+                "meridian.gateway_region" => context.tablets().own_region(),
+                "meridian.last_commit" => Some(context.shown_commit()),
                 _ => None,
             };
             value = shown.as_deref().unwrap_or(value);
             if name == "transaction_isolation" {
-                value = session.context.isolation().name();
+                value = context.isolation().name();
             }
             if name == "transaction_read_only" {
-                value = if session.context.is_read_only() { "on" } else { "off" };
+                value = if context.is_read_only() { "on" } else { "off" };
             }
             let columns = vec![ColumnDescription::new(name, PgType::Text)];
             let value: ArrayRef = Arc::new(StringArray::from(vec![value]));
             result_rows(columns, vec![value], "SHOW", false)
         }
         Statement::CreateExtension(extension) if fold(&extension.name) == "pg_stat_statements" => {
-            session
-                .context
+            context
                 .notice(Notice::remark("extension \"pg_stat_statements\" is built in, skipping"));
             done("CREATE EXTENSION")
         }
         // There is no LISTEN, so a session never has a channel to leave.
         Statement::UNLISTEN { .. } => done("UNLISTEN"),
-        Statement::Discard { object_type } => {
-            if matches!(object_type, ast::DiscardObject::ALL) {
-                session.context.check_outside("DISCARD ALL")?;
-                session.context.settings_mut().reset("role")?;
-                let changes = session.context.settings_mut().reset_all();
-                session.context.settings_changed(changes);
-                session.forget_all();
-                session.context.cursors().all().clear();
-            }
-            if matches!(object_type, ast::DiscardObject::ALL | ast::DiscardObject::SEQUENCES) {
-                session.context.numbers().discard();
-            }
-            done(&format!("DISCARD {object_type}"))
-        }
         other => {
             let text = other.to_string();
             let words: Vec<&str> = text.split_whitespace().take(2).collect();
@@ -138,44 +146,42 @@ pub(super) fn role_set_by(statement: &ast::Statement) -> Result<Option<(String, 
 }
 
 pub(super) async fn set_role(
-    session: &mut Session,
+    context: &mut StatementContext,
     role: &str,
     local: bool,
 ) -> Result<Outcome, SqlError> {
-    session.context.check_role(role).await?;
-    if !local || session.context.in_block() {
-        let change = session.context.settings_mut().set_for("role", role, local)?;
-        session.context.settings_changed(change);
+    context.check_role(role).await?;
+    if !local || context.in_block() {
+        let change = context.settings_mut().set_for("role", role, local)?;
+        context.settings_changed(change);
     }
     done("SET")
 }
 
-fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
+fn run_set(context: &mut StatementContext, set: &ast::Set) -> Result<Outcome, SqlError> {
     match set {
         ast::Set::SingleAssignment { scope, variable, values, .. } => {
             let name = object_name(variable);
             let local = matches!(scope, Some(ast::ContextModifier::Local));
-            if local && !session.context.in_block() {
+            if local && !context.in_block() {
                 let code = SqlState::NO_ACTIVE_SQL_TRANSACTION;
                 let message = "SET LOCAL can only be used in transaction blocks";
-                session
-                    .context
-                    .notice(Notice { severity: "WARNING", ..Notice::new(code, message) });
+                context.notice(Notice { severity: "WARNING", ..Notice::new(code, message) });
                 return done("SET");
             }
             if name.eq_ignore_ascii_case("meridian.min_read_timestamp") {
-                session.context.see(&setting_value(values)?)?;
+                context.see(&setting_value(values)?)?;
                 return done("SET");
             }
             if name.eq_ignore_ascii_case("transaction_isolation") {
-                session.context.set_isolation(&setting_value(values)?)?;
+                context.set_isolation(&setting_value(values)?)?;
                 return done("SET");
             }
             if name.eq_ignore_ascii_case("transaction_read_only") {
                 let value = setting_value(values)?;
-                session.context.settings().clone().set(&name, &value)?;
+                context.settings().clone().set(&name, &value)?;
                 let on = matches!(value.to_lowercase().as_str(), "on" | "true" | "yes" | "1");
-                session.context.set_read_only(on)?;
+                context.set_read_only(on)?;
                 return done("SET");
             }
             let is_default = matches!(
@@ -183,20 +189,20 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
                 [ast::Expr::Identifier(ident)] if ident.value.eq_ignore_ascii_case("default")
             );
             let change = if is_default && local {
-                let mut initial = session.context.settings().clone();
+                let mut initial = context.settings().clone();
                 initial.reset(&name)?;
-                session.context.settings_mut().set_for(&name, initial.get(&name)?.1, true)?
+                context.settings_mut().set_for(&name, initial.get(&name)?.1, true)?
             } else if is_default {
-                session.context.settings_mut().reset(&name)?
+                context.settings_mut().reset(&name)?
             } else {
                 let value = if name.eq_ignore_ascii_case("search_path") {
                     schemas(values)?
                 } else {
                     setting_value(values)?
                 };
-                session.context.settings_mut().set_for(&name, &value, local)?
+                context.settings_mut().set_for(&name, &value, local)?
             };
-            session.context.settings_changed(change);
+            context.settings_changed(change);
         }
         ast::Set::SetTimeZone { local, value } => {
             let assignment = ast::Set::SingleAssignment {
@@ -205,16 +211,15 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
                 variable: vec![ast::Ident::new("timezone")].into(),
                 values: vec![value.clone()],
             };
-            return run_set(session, &assignment);
+            return run_set(context, &assignment);
         }
         ast::Set::SetNames { charset_name, .. } => {
-            let change =
-                session.context.settings_mut().set("client_encoding", &charset_name.value)?;
-            session.context.settings_changed(change);
+            let change = context.settings_mut().set("client_encoding", &charset_name.value)?;
+            context.settings_changed(change);
         }
         ast::Set::SetNamesDefault {} => {
-            let change = session.context.settings_mut().reset("client_encoding")?;
-            session.context.settings_changed(change);
+            let change = context.settings_mut().reset("client_encoding")?;
+            context.settings_changed(change);
         }
         other => {
             return Err(SqlError::unsupported(format!("{other} is not supported")));
@@ -283,8 +288,8 @@ fn shown_name(variable: &[ast::Ident]) -> String {
     }
 }
 
-fn show_all(session: &Session) -> Result<Outcome, SqlError> {
-    let all: Vec<_> = session.context.settings().all().collect();
+fn show_all(context: &StatementContext) -> Result<Outcome, SqlError> {
+    let all: Vec<_> = context.settings().all().collect();
     let names: ArrayRef = Arc::new(StringArray::from_iter_values(all.iter().map(|s| s.0)));
     let values: ArrayRef = Arc::new(StringArray::from_iter_values(all.iter().map(|s| s.1)));
     let notes: ArrayRef = Arc::new(StringArray::from_iter_values(all.iter().map(|s| s.2)));

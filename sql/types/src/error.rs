@@ -6,8 +6,10 @@
 //! has the same error: primary message without a full stop, detail and hint as sentences.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::sync::{Mutex, PoisonError};
 
 use datafusion::common::DataFusionError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -34,6 +36,8 @@ sqlstates! {
     PROTOCOL_VIOLATION = "08P01";
     FEATURE_NOT_SUPPORTED = "0A000";
     INVALID_GRANT_OPERATION = "0LP01";
+    STACKED_DIAGNOSTICS_WITHOUT_HANDLER = "0Z002";
+    CASE_NOT_FOUND = "20000";
     CARDINALITY_VIOLATION = "21000";
     STRING_DATA_RIGHT_TRUNCATION = "22001";
     NUMERIC_VALUE_OUT_OF_RANGE = "22003";
@@ -79,6 +83,7 @@ sqlstates! {
     INVALID_AUTHORIZATION_SPECIFICATION = "28000";
     INVALID_PASSWORD = "28P01";
     DEPENDENT_OBJECTS_STILL_EXIST = "2BP01";
+    INVALID_TRANSACTION_TERMINATION = "2D000";
     FUNCTION_EXECUTED_NO_RETURN_STATEMENT = "2F005";
     INVALID_CURSOR_NAME = "34000";
     INVALID_SAVEPOINT_SPECIFICATION = "3B001";
@@ -146,6 +151,7 @@ sqlstates! {
     RAISE_EXCEPTION = "P0001";
     NO_DATA_FOUND = "P0002";
     TOO_MANY_ROWS = "P0003";
+    ASSERT_FAILURE = "P0004";
     INTERNAL_ERROR = "XX000";
     DATA_CORRUPTED = "XX001";
 }
@@ -161,6 +167,24 @@ impl SqlState {
     #[must_use]
     pub fn from_code(code: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|state| state.0 == code)
+    }
+
+    /// Any code of five digits and capital letters, as a routine may raise it. Codes without a constant
+    /// are kept until the process ends, so only 65,536 different ones are accepted.
+    #[must_use]
+    pub fn custom(code: &str) -> Option<Self> {
+        static OTHERS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+        if code.len() != 5 || !code.bytes().all(|it| it.is_ascii_digit() || it.is_ascii_uppercase())
+        {
+            return None;
+        }
+        Self::from_code(code).or_else(|| {
+            let mut others = OTHERS.lock().unwrap_or_else(PoisonError::into_inner);
+            if !others.contains(code) && others.len() < 1 << 16 {
+                others.insert(code.to_owned().leak());
+            }
+            others.get(code).copied().map(Self)
+        })
     }
 }
 
@@ -183,10 +207,10 @@ impl Serialize for SqlState {
 }
 
 impl<'de> Deserialize<'de> for SqlState {
-    /// A code that this build doesn't know (a newer peer sent it) becomes an internal error.
+    /// A malformed code becomes an internal error.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let code = Cow::<str>::deserialize(deserializer)?;
-        Ok(Self::from_code(&code).unwrap_or(Self::INTERNAL_ERROR))
+        Ok(Self::custom(&code).unwrap_or(Self::INTERNAL_ERROR))
     }
 }
 
@@ -440,8 +464,9 @@ mod tests {
     }
 
     #[test]
-    fn a_code_of_a_newer_peer_becomes_an_internal_error() {
-        let state: SqlState = serde_json::from_str("\"12345\"").expect("deserializes");
-        assert_eq!(state, SqlState::INTERNAL_ERROR);
+    fn a_custom_code_survives_between_nodes_and_a_malformed_one_does_not() {
+        let state = |json| serde_json::from_str::<SqlState>(json).expect("deserializes");
+        assert_eq!(state("\"12345\"").code(), "12345");
+        assert_eq!(state("\"1234a\""), SqlState::INTERNAL_ERROR);
     }
 }

@@ -45,6 +45,7 @@ async fn a_demo_names_its_protocol_and_its_data_keeps_it() {
         let options = ["--nodes", "1", "--port", &port, "--data-dir", data, "--protocol", other];
         let (code, _, error) = run_to_end(&options).await;
         assert!(code == Some(1) && error.contains("the data belongs to a cluster"), "{error}");
+        assert!(error.contains("use --protocol hlc"), "{error}");
     }
     let server = server.start_again().await;
     server.connect(1).await.query_one("SELECT k FROM t", &[]).await.unwrap();

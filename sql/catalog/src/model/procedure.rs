@@ -53,16 +53,41 @@ pub struct FunctionInfo {
     pub traits: Traits,
 }
 
+/// What [`FunctionInfo::returns`] does not tell of a function's result.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FunctionResult {
+    /// It returns any number of rows.
+    pub is_set: bool,
+    /// Its output parameters were declared with RETURNS TABLE.
+    pub is_table: bool,
+    /// The id of the table whose rows it returns.
+    pub row_type: Option<u64>,
+}
+
 impl FunctionInfo {
-    /// Its arguments as they would be declared: `payer text, amount numeric DEFAULT 0`.
+    /// Its arguments as they would be declared: `payer text, OUT rest numeric`.
     #[must_use]
     pub fn declared(&self, with_defaults: bool) -> String {
-        let declared = self.routine.arguments.iter().map(|own| own.declared(with_defaults));
+        let declared = self.routine.arguments.iter().map(|own| match own.mode {
+            Mode::In => own.declared(with_defaults),
+            _ => own.declared_with_mode(with_defaults),
+        });
         declared.collect::<Vec<_>>().join(", ")
     }
 }
 
 impl Argument {
+    fn declared_with_mode(&self, with_default: bool) -> String {
+        let mode = match self.mode {
+            Mode::In => "IN",
+            Mode::Out => "OUT",
+            Mode::InOut => "INOUT",
+        };
+        format!("{mode} {}", self.declared(with_default))
+    }
+
     fn declared(&self, with_default: bool) -> String {
         let name = (!self.name.is_empty()).then(|| quote_identifier(&self.name));
         let default =
@@ -78,6 +103,11 @@ impl ProcedureInfo {
         self.arguments.iter().filter(|argument| argument.mode != Mode::In)
     }
 
+    /// The arguments that take a value.
+    pub fn inputs(&self) -> impl Iterator<Item = &Argument> {
+        self.arguments.iter().filter(|argument| argument.mode != Mode::Out)
+    }
+
     /// Its object id for PostgreSQL's catalogs.
     #[must_use]
     pub fn oid(&self) -> u32 {
@@ -87,22 +117,14 @@ impl ProcedureInfo {
     /// Its arguments as they would be declared: `IN payer text, INOUT rest numeric DEFAULT 0`.
     #[must_use]
     pub fn declared(&self, with_defaults: bool) -> String {
-        let declared = self.arguments.iter().map(|argument| {
-            let mode = match argument.mode {
-                Mode::In => "IN",
-                Mode::Out => "OUT",
-                Mode::InOut => "INOUT",
-            };
-            format!("{mode} {}", argument.declared(with_defaults))
-        });
+        let declared = self.arguments.iter().map(|own| own.declared_with_mode(with_defaults));
         declared.collect::<Vec<_>>().join(", ")
     }
 
     /// As errors call it: `transfer(integer,integer)`.
     #[must_use]
     pub fn signature(&self) -> String {
-        let given = self.arguments.iter().filter(|argument| argument.mode != Mode::Out);
-        let types: Vec<String> = given.map(|argument| argument.pg_type.display_name()).collect();
+        let types: Vec<String> = self.inputs().map(|it| it.pg_type.display_name()).collect();
         format!("{}({})", self.name, types.join(","))
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{Access, BOOTSTRAP_ROLE, DatabaseInfo};
 use super::comment::Subject;
-use super::procedure::FunctionInfo;
+use super::procedure::{FunctionInfo, FunctionResult};
 use super::read_set::{Lookup, hash_key};
 use super::role::RoleInfo;
 use super::schema::PUBLIC_ID;
@@ -127,7 +127,17 @@ const GENERATION: &str = "generation";
 /// The setting of a table that holds the timestamp of its [rewrite](CatalogSnapshot::rewrites).
 const REWRITTEN: &str = "rewritten";
 
+/// The setting of a function that holds its [`FunctionResult`].
+const RESULT: &str = "result";
+
 impl Property {
+    /// The property that gives a function its [result](CatalogSnapshot::function_result).
+    #[must_use]
+    pub fn function_result(result: FunctionResult) -> Self {
+        let json = serde_json::to_string(&result).unwrap_or_default();
+        Self::Settings([(RESULT.to_owned(), json)].into())
+    }
+
     /// The property of a table whose rows its transaction has copied from an earlier table.
     #[must_use]
     pub fn rewritten() -> Self {
@@ -328,6 +338,28 @@ impl CatalogSnapshot {
         self.in_schemas().find_map(|property| match property {
             Property::Function(own) if own.routine.id == id => Some(own),
             _ => None,
+        })
+    }
+
+    /// The form of a function's result.
+    #[must_use]
+    pub fn function_result(&self, function: u64) -> FunctionResult {
+        let stored = self.definition_of(function).find_map(|(_, property)| match property {
+            Property::Settings(settings) => serde_json::from_str(settings.get(RESULT)?).ok(),
+            _ => None,
+        });
+        stored.unwrap_or_default()
+    }
+
+    /// The functions that return rows of a table.
+    #[must_use]
+    pub fn functions_returning(&self, table: u64) -> Vec<FunctionInfo> {
+        self.search(move |all| {
+            let returns = |it: &&FunctionInfo| {
+                it.returns == PgType::Record
+                    && all.function_result(it.routine.id).row_type == Some(table)
+            };
+            all.functions().filter(returns).cloned().collect()
         })
     }
 

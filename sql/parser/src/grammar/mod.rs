@@ -9,6 +9,7 @@
 //! `CREATE TABLE ... (...) INTERLEAVE IN PARENT t ON DELETE CASCADE` and
 //! `CREATE INDEX ... (...), INTERLEAVE IN t` become options, as if they stood in WITH (...).
 
+pub(crate) mod column_definitions;
 pub(crate) mod conflict_target;
 pub mod frame_exclusion;
 pub mod lock_clause;

@@ -352,6 +352,10 @@ fn create_procedure(parser: &mut Parser<'_>, or_replace: bool) -> Result<Definit
             language = Some(parser.parse_identifier()?);
         } else if words(parser, &["as"]) {
             body = Some(text(parser, "the body as a text")?);
+        } else if words(parser, &["security", "definer"]) {
+            return Ok(Definition::Object(object::unsupported(parser, "SECURITY DEFINER")));
+        } else if words(parser, &["set"]) {
+            return Ok(Definition::Object(object::unsupported(parser, "SET in CREATE PROCEDURE")));
         } else if !words(parser, &["security", "invoker"]) {
             return parser.expected_ref("LANGUAGE or AS", parser.peek_token_ref());
         }
@@ -363,15 +367,19 @@ fn create_procedure(parser: &mut Parser<'_>, or_replace: bool) -> Result<Definit
     Ok(Definition::CreateProcedure(new))
 }
 
-pub(super) fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
-    let mode = if words(parser, &["inout"]) || words(parser, &["in", "out"]) {
-        Mode::InOut
+fn mode(parser: &mut Parser<'_>) -> Option<Mode> {
+    if words(parser, &["inout"]) || words(parser, &["in", "out"]) {
+        Some(Mode::InOut)
     } else if words(parser, &["out"]) {
-        Mode::Out
+        Some(Mode::Out)
     } else {
-        let _ = words(parser, &["in"]);
-        Mode::In
-    };
+        words(parser, &["in"]).then_some(Mode::In)
+    }
+}
+
+/// `[mode] [name] type [DEFAULT expression]`, where the mode may also follow the name.
+pub(super) fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
+    let mut given = mode(parser);
     let unnamed = parser.maybe_parse(|parser| {
         let data_type = parser.parse_data_type()?;
         let ends =
@@ -385,8 +393,13 @@ pub(super) fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserErr
     })?;
     let (name, data_type) = match unnamed {
         Some(data_type) => (Ident::new(""), data_type),
-        None => (parser.parse_identifier()?, parser.parse_data_type()?),
+        None => {
+            let name = parser.parse_identifier()?;
+            given = given.or_else(|| mode(parser));
+            (name, parser.parse_data_type()?)
+        }
     };
+    let mode = given.unwrap_or(Mode::In);
     let has_default = words(parser, &["default"]) || parser.consume_token(&Token::Eq);
     let default = has_default.then(|| parser.parse_expr()).transpose()?;
     Ok(NewArgument { name, mode, data_type, default: default.map(|expr| expr.to_string()) })

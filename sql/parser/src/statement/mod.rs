@@ -1,6 +1,7 @@
 //! A parsed statement, and the kinds of statement that sqlparser does not parse.
 
 pub(crate) mod alter_table;
+pub mod command;
 pub mod control;
 pub mod copy;
 pub mod cursor;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_types::SqlError;
 
+use self::command::Command;
 use self::control::Control;
 use self::copy::Copying;
 use self::cursor::CursorStatement;
@@ -31,6 +33,7 @@ pub struct Statement {
     pub(crate) kind: Kind,
     pub(crate) steps: Vec<Kind>,
     pub(crate) lock_mode: Option<usize>,
+    pub(crate) command: Option<Arc<Command>>,
     /// AS OF SYSTEM TIME.
     pub(crate) as_of: Option<Arc<str>>,
     /// Known if the statement was parsed from its text.
@@ -70,6 +73,7 @@ impl Statement {
             kind: Kind::Sql(ast),
             steps: Vec::new(),
             lock_mode: None,
+            command: None,
             as_of: None,
             fingerprint: None,
         }
@@ -131,6 +135,12 @@ impl Statement {
     #[must_use]
     pub fn lock_mode(&self) -> Option<usize> {
         self.lock_mode
+    }
+
+    /// The statement, if it is a [`Command`]. Its kind is then an unsupported statement.
+    #[must_use]
+    pub fn command(&self) -> Option<&Command> {
+        self.command.as_deref()
     }
 
     /// What sqlparser made of it, if it did.

@@ -10,7 +10,7 @@ use super::control::{expect, words};
 use super::definition::text;
 use super::privileges::{self, Privileges};
 use super::role::{self, Membership, RoleOptions};
-use super::routine::{self, NewFunction};
+use super::routine::NewFunction;
 use crate::grammar::sequence_options;
 
 /// One of these statements.
@@ -266,7 +266,7 @@ pub(super) fn object_name(parser: &mut Parser<'_>) -> Result<ObjectName, ParserE
 /// The statement, if it is one of these.
 pub(super) fn parse(parser: &mut Parser<'_>) -> Result<Option<ObjectStatement>, ParserError> {
     type Rest = fn(&mut Parser<'_>) -> Result<ObjectStatement, ParserError>;
-    let openings: [(&[&str], Rest); 12] = [
+    let openings: [(&[&str], Rest); 10] = [
         (&["grant"], |parser| privileges::grant(parser, true)),
         (&["revoke"], |parser| privileges::grant(parser, false)),
         (&["create", "role"], |parser| role::create(parser, false)),
@@ -274,8 +274,6 @@ pub(super) fn parse(parser: &mut Parser<'_>) -> Result<Option<ObjectStatement>, 
         (&["alter", "role"], role::alter),
         (&["alter", "user"], role::alter),
         (&["create", "database"], privileges::create_database),
-        (&["create", "function"], |parser| routine::create_function(parser, false)),
-        (&["create", "or", "replace", "function"], |parser| routine::create_function(parser, true)),
         (&["create", "type"], create_type),
         (&["create", "domain"], create_domain),
         (&["security", "label"], label),

@@ -1,13 +1,17 @@
 //! CREATE FUNCTION.
 
 use datafusion::sql::sqlparser::ast::{DataType, ObjectName};
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_sql_types::PgType;
 use serde::{Deserialize, Serialize};
 
-use super::control::{expect, words};
-use super::definition::{NewArgument, argument, text};
+use super::command::{Command, Parsed, object};
+use super::control::words;
+use super::definition::{Mode, NewArgument, argument, text};
 use super::object::{ObjectStatement, unsupported};
+use crate::build;
 use crate::identifier::fold;
 
 /// CREATE FUNCTION.
@@ -42,25 +46,28 @@ pub struct Traits {
 pub(super) fn create_function(
     parser: &mut Parser<'_>,
     or_replace: bool,
-) -> Result<ObjectStatement, ParserError> {
+) -> Result<Parsed, ParserError> {
+    let unsupported = |parser: &mut Parser<'_>, feature: &str| object(unsupported(parser, feature));
     let name = parser.parse_object_name(false)?;
-    parser.expect_token(&Token::LParen)?;
-    let arguments = parser.parse_comma_separated0(argument, Token::RParen)?;
-    parser.expect_token(&Token::RParen)?;
-    if arguments.iter().any(|own| own.mode != super::definition::Mode::In) {
-        return Ok(unsupported(parser, "an output parameter of a function"));
-    }
-    expect(parser, "returns")?;
-    for (word, feature) in [
-        ("setof", "a set-returning function"),
-        ("table", "a set-returning function"),
-        ("trigger", "a trigger function"),
-    ] {
-        if words(parser, &[word]) {
-            return Ok(unsupported(parser, feature));
+    let mut arguments = argument_list(parser)?;
+    let mut form: fn(NewFunction) -> Parsed = |it| object(ObjectStatement::CreateFunction(it));
+    let has_outputs = arguments.iter().any(|it| it.mode != Mode::In);
+    let mut returns = None;
+    if !has_outputs && words(parser, &["returns", "table"]) {
+        let columns = argument_list(parser)?.into_iter();
+        arguments.extend(columns.map(|it| NewArgument { mode: Mode::Out, ..it }));
+        form = |it| Command::CreateTableFunction(it).parsed();
+    } else if words(parser, &["returns", "trigger"]) {
+        return Ok(unsupported(parser, "a trigger function"));
+    } else if !is_null_clause(parser) && words(parser, &["returns"]) {
+        if words(parser, &["setof"]) {
+            form = |it| Command::CreateSetFunction(it).parsed();
         }
+        returns = Some(parser.parse_data_type()?);
     }
-    let returns = parser.parse_data_type()?;
+    let Some(returns) = returns.or_else(|| type_of_outputs(&arguments)) else {
+        return parser.expected_ref("RETURNS", parser.peek_token_ref());
+    };
     let (mut traits, mut body) = (Traits { is_sql: true, volatility: 'v', strict: false }, None);
     while parser.peek_token_ref().token != Token::EOF {
         let mut volatilities = [("immutable", 'i'), ("stable", 's'), ("volatile", 'v')].into_iter();
@@ -79,7 +86,7 @@ pub(super) fn create_function(
             || words(parser, &["returns", "null", "on", "null", "input"])
         {
             traits.strict = true;
-        } else if words(parser, &["parallel"]) || words(parser, &["cost"]) {
+        } else if ["parallel", "cost", "rows"].into_iter().any(|it| words(parser, &[it])) {
             // These are hints for PostgreSQL's planner.
             parser.advance_token();
         } else if !(words(parser, &["called", "on", "null", "input"])
@@ -97,12 +104,24 @@ pub(super) fn create_function(
     let Some(body) = body else {
         return parser.expected_ref("AS and the body", parser.peek_token_ref());
     };
-    Ok(ObjectStatement::CreateFunction(NewFunction {
-        name,
-        or_replace,
-        arguments,
-        returns,
-        traits,
-        body,
-    }))
+    Ok(form(NewFunction { name, or_replace, arguments, returns, traits, body }))
+}
+
+fn argument_list(parser: &mut Parser<'_>) -> Result<Vec<NewArgument>, ParserError> {
+    parser.expect_token(&Token::LParen)?;
+    let arguments = parser.parse_comma_separated0(argument, Token::RParen)?;
+    parser.expect_token(&Token::RParen)?;
+    Ok(arguments)
+}
+
+/// Whether the next RETURNS is that of RETURNS NULL ON NULL INPUT.
+fn is_null_clause(parser: &Parser<'_>) -> bool {
+    matches!(&parser.peek_nth_token_ref(1).token, Token::Word(word) if word.keyword == Keyword::NULL)
+}
+
+/// The result type that output parameters imply.
+fn type_of_outputs(arguments: &[NewArgument]) -> Option<DataType> {
+    let mut outputs = arguments.iter().filter(|it| it.mode != Mode::In);
+    let first = outputs.next()?.data_type.clone();
+    Some(if outputs.next().is_some() { build::data_type(PgType::Record) } else { first })
 }

@@ -1,4 +1,4 @@
-//! Parses the SQL statements and expressions inside a procedure, and resolves their variables.
+//! Parses the SQL statements and expressions inside a routine, and resolves their variables.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -6,113 +6,148 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_parser::inspect::has_subquery;
-use meridian_sql_parser::parameters::parameter_count;
+use meridian_sql_parser::parameters::{parameter_count, placeholder};
 use meridian_sql_parser::parse::{expression, parse_part, parse_tokens};
-use meridian_sql_parser::walk::{WalkMut, visit_relations};
-use meridian_sql_parser::{build, fold};
+use meridian_sql_parser::statement::definition::Definition;
+use meridian_sql_parser::tokens::tokenize;
+use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_relations};
+use meridian_sql_parser::{Kind, Statement, build};
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::{Reader, is, missing, near, takes_numbers, unsupported};
+use super::{Reader, is, missing, unsupported};
 use crate::bind::Unbound;
 use crate::expr::Routine;
+use crate::plpgsql::check_statement;
 use crate::plpgsql::names::Names;
-use crate::plpgsql::program::{Calculation, Expression, Kept, Sql, Use, What};
+use crate::plpgsql::program::{Action, Calculation, Expression, Kept, Query, Sql, Use};
 
 impl Reader<'_> {
-    /// A statement, perhaps with INTO.
-    pub(super) fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<What, SqlError> {
-        let (mut kept, mut into, mut depth) = (Vec::new(), None, 0_usize);
-        let mut before = None;
-        let mut place = 0;
-        while let Some(token) = tokens.get(place) {
-            place += 1;
-            match &token.token {
-                Token::LParen => depth += 1,
-                Token::RParen => depth = depth.saturating_sub(1),
-                word if depth == 0
-                    && into.is_none()
-                    && is(word, "into")
-                    && !before
-                        .is_some_and(|before| is(before, "insert") || is(before, "merge")) =>
-                {
-                    let (targets, next) = self.targets(tokens, place)?;
-                    into = Some(targets);
-                    place = next;
-                    continue;
-                }
-                _ => {}
-            }
-            if !matches!(token.token, Token::Whitespace(_)) {
-                before = Some(&token.token);
-            }
-            kept.push(token.clone());
-        }
-        let sql = self.sql(&kept)?;
-        let answers = Unbound::of(&sql.statement).is_some_and(|it| it.is_select());
-        if answers && into.is_none() {
-            return Err(SqlError::syntax("query has no destination for result data")
-                .hint("If you want to discard the results of a SELECT, use PERFORM instead."));
-        }
-        Ok(What::Sql(sql, into))
-    }
-
-    /// What stands behind INTO, and what comes after it.
-    pub(super) fn targets(
-        &self,
-        tokens: &[TokenWithSpan],
-        from: usize,
-    ) -> Result<((Vec<usize>, bool), usize), SqlError> {
-        let solid = tokens.iter().enumerate().skip(from);
-        let mut solid = solid.filter(|(_, t)| !matches!(t.token, Token::Whitespace(_))).peekable();
-        let strict = solid.next_if(|(_, token)| is(&token.token, "strict")).is_some();
-        let (mut targets, mut end) = (Vec::new(), from);
+    /// An SQL statement, perhaps with INTO.
+    pub(super) fn statement(&mut self) -> Result<Action, SqlError> {
+        let (start, mut into) = (self.at, None);
+        let has_own_into = self.is_at(&["create", "alter"]);
         loop {
-            let Some((place, token)) = solid.next() else { return Err(missing("a variable")) };
-            let Token::Word(word) = &token.token else { return Err(near(&token.token)) };
-            let name = ast::Ident { quote_style: word.quote_style, ..ast::Ident::new(&word.value) };
-            targets.push(self.target(&fold(&name))?);
-            end = end.max(place + 1);
-            if solid.next_if(|(_, token)| token.token == Token::Comma).is_none() {
-                return Ok(((targets, strict), end));
+            let before = self.before(&["into", ";"])?;
+            let last = before.iter().rfind(|it| !matches!(it.token, Token::Whitespace(_)));
+            let position = self.at;
+            if !self.says(&["into"]) {
+                break;
+            }
+            if !has_own_into
+                && into.is_none()
+                && !last.is_some_and(|it| is(&it.token, "insert") || is(&it.token, "merge"))
+            {
+                into = Some((position, self.destination()?, self.at));
             }
         }
+        let (from, to) = into.as_ref().map_or((start, start), |(from, _, to)| (*from, *to));
+        let query = self.query(&[&self.tokens[start..from], &self.tokens[to..self.at]].concat())?;
+        if let (Query::Static(sql), None) = (&query, &into) {
+            if let ast::Statement::Call(call) = sql.statement.as_ref() {
+                return Ok(Action::Call(Box::new(call.clone()), sql.uses.clone()));
+            }
+            if Unbound::of(&sql.statement).is_some_and(|it| it.is_select()) {
+                return Err(SqlError::syntax("query has no destination for result data")
+                    .hint("If you want to discard the results of a SELECT, use PERFORM instead."));
+            }
+        }
+        Ok(Action::Sql(query, into.map(|(_, destination, _)| destination)))
     }
 
-    /// A query, or a statement that writes.
-    pub(super) fn sql(&mut self, tokens: &[TokenWithSpan]) -> Result<Sql, SqlError> {
+    /// A statement of a function in SQL, whose rows are discarded.
+    pub(super) fn discarded(&mut self, tokens: &[TokenWithSpan]) -> Result<Action, SqlError> {
+        Ok(match self.query(tokens)? {
+            Query::Static(sql) => Action::Perform(sql),
+            other => Action::Sql(other, None),
+        })
+    }
+
+    /// Any statement.
+    pub(super) fn query(&mut self, tokens: &[TokenWithSpan]) -> Result<Query, SqlError> {
         let statement = parse_tokens(self.text, tokens)?.ok_or_else(|| missing("a statement"))?;
-        if statement.as_of().is_some() {
-            return Err(unsupported("AS OF SYSTEM TIME"));
+        check_statement(&statement, self.program.is_read_only)?;
+        let ast = statement.ast().map(AsRef::as_ref);
+        let is_plain = ast.and_then(Unbound::of).is_some();
+        if !is_plain {
+            self.require_session();
         }
-        let ast = statement.ast().filter(|ast| Unbound::of(ast).is_some());
-        let Some(ast) = ast else {
-            let word: String = statement.sql().split_whitespace().take(1).collect();
-            return Err(unsupported(&word.to_uppercase()));
-        };
-        let mut ast = ast::Statement::clone(ast);
-        if Unbound::of(&ast).is_some_and(|it| it.writes())
-            && self.function.is_some_and(|own| own.traits.volatility != 'v')
-        {
-            return Err(SqlError::unsupported(
-                "a statement that writes is not allowed in a non-volatile function",
-            ));
+        match ast {
+            Some(ast)
+                if is_plain
+                    || matches!(ast, ast::Statement::Call(_) | ast::Statement::Explain { .. }) =>
+            {
+                let mut ast = ast.clone();
+                let uses = self.resolve(&mut ast)?;
+                Ok(Query::Static(Sql { statement: Arc::new(ast), uses, kept: self.keep() }))
+            }
+            _ => self.refuse_variables(&statement).map(|()| Query::Utility(statement)),
         }
-        let uses = self.resolve(&mut ast)?;
-        Ok(Sql { statement: Arc::new(ast), uses, kept: self.keep() })
     }
 
-    /// For the next SQL statement.
-    pub(super) fn keep(&mut self) -> Kept {
+    /// PostgreSQL substitutes variables in CREATE TABLE AS, unlike in other DDL.
+    fn refuse_variables(&mut self, statement: &Statement) -> Result<(), SqlError> {
+        if let Kind::Definition(definition) = statement.kind()
+            && let Definition::TableAs(new) = definition.as_ref()
+            && !self.resolve(&mut new.query.clone())?.is_empty()
+        {
+            return Err(
+                unsupported("a variable in CREATE TABLE AS").hint("Use EXECUTE with format().")
+            );
+        }
+        Ok(())
+    }
+
+    /// A statement that can have variables.
+    pub(super) fn sql(&mut self, tokens: &[TokenWithSpan]) -> Result<Sql, SqlError> {
+        match self.query(tokens)? {
+            Query::Static(sql) => Ok(sql),
+            _ => Err(SqlError::syntax("a query is expected")),
+        }
+    }
+
+    /// The query that has these tokens after SELECT.
+    pub(super) fn selected(&mut self, tokens: &[TokenWithSpan]) -> Result<Sql, SqlError> {
+        let select = tokenize("SELECT ")?.into_iter().filter(|token| token.token != Token::EOF);
+        self.sql(&select.chain(tokens.iter().cloned()).collect::<Vec<_>>())
+    }
+
+    /// Numbers the next SQL statement.
+    fn keep(&mut self) -> Kept {
         self.numbered += 1;
         Kept { number: self.numbered, prepared: None.into() }
     }
 
+    /// The expression before one of `ends`, which is left.
+    pub(super) fn expression_before(&mut self, ends: &[&str]) -> Result<Expression, SqlError> {
+        let tokens = self.before(ends)?;
+        self.expression(tokens)
+    }
+
+    /// A list of expressions. The comma must be among `ends`.
+    pub(super) fn expressions_before(
+        &mut self,
+        ends: &[&str],
+    ) -> Result<Vec<Expression>, SqlError> {
+        let mut all = vec![self.expression_before(ends)?];
+        while self.takes(&Token::Comma) {
+            all.push(self.expression_before(ends)?);
+        }
+        Ok(all)
+    }
+
+    /// An expression, which may go on like a SELECT with FROM.
     pub(super) fn expression(&mut self, tokens: &[TokenWithSpan]) -> Result<Expression, SqlError> {
         if tokens.iter().all(|token| matches!(token.token, Token::Whitespace(_))) {
             return Err(SqlError::syntax("missing expression"));
         }
-        let expr = parse_part(self.text, tokens.to_vec(), expression)?;
-        self.expression_of(expr)
+        match parse_part(self.text, tokens.to_vec(), expression) {
+            Ok(expr) => self.expression_of(expr),
+            Err(_) if tokens.iter().any(|it| is(&it.token, "from")) => {
+                let Sql { statement, uses, kept } = self.selected(tokens)?;
+                Ok(Expression { of: Calculation::Query(statement, kept), uses })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     pub(super) fn expression_of(&mut self, mut expr: ast::Expr) -> Result<Expression, SqlError> {
@@ -125,34 +160,46 @@ impl Reader<'_> {
             return Ok(Expression { of, uses });
         }
         let uses = self.resolve(&mut expr)?;
+        if placeholder(&expr).is_some() {
+            return Ok(Expression { of: Calculation::Variable, uses });
+        }
         let text = expr.to_string().into();
-        Ok(Expression { of: Calculation::Alone(Box::new(expr), text, Box::default()), uses })
+        Ok(Expression { of: Calculation::Scalar(Box::new(expr), text, Box::default()), uses })
     }
 
     /// Puts parameters in place of variables.
-    pub(super) fn resolve<T: Visit + VisitMut>(
-        &mut self,
-        part: &mut T,
-    ) -> Result<Vec<Use>, SqlError> {
+    fn resolve<T: Visit + VisitMut>(&mut self, part: &mut T) -> Result<Vec<Use>, SqlError> {
+        let program = &mut self.program;
         let _: ControlFlow<()> = visit_relations(part, |name| {
-            if !self.relations.contains(name) {
-                self.relations.push(name.clone());
+            if !program.relations.contains(name) {
+                program.relations.push(name.clone());
             }
             ControlFlow::Continue(())
         });
-        self.operations.note(part);
-        self.needs_session |= self.scope.needs_session(part);
-        self.calls_functions |= self.scope.routines_in(part).into_iter().any(Routine::is_function);
+        program.operations.note(part);
+        program.needs_session |= self.scope.needs_session(part);
+        program.may_use_any_table |=
+            self.scope.routines_in(part).into_iter().any(Routine::is_function);
         let given = parameter_count(part)?;
-        if given > self.arguments {
+        if given > self.parameters {
             let message = format!("there is no parameter ${given}");
             return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, message));
         }
-        let mut names = Names::new(self.scope, self.procedure, &self.variables, &self.frames);
-        names.columns_win = self.function.is_some_and(|own| own.traits.is_sql);
+        let mut names = Names::new(self.scope, &program.variables, &self.frames, self.conflict);
         match part.walk_mut(&mut names) {
             ControlFlow::Break(error) => Err(error),
             ControlFlow::Continue(()) => Ok(names.uses),
         }
     }
+}
+
+/// Whether an expression uses a sequence, which only a statement can do.
+fn takes_numbers(expr: &ast::Expr) -> bool {
+    let found = visit_expressions(expr, |expr| match expr {
+        ast::Expr::Function(call) if call.name.to_string().to_lowercase().ends_with("val") => {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
 }

@@ -1,4 +1,4 @@
-//! Moves through the tokens of a procedure's text.
+//! Moves through the tokens of a routine's text.
 
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -72,27 +72,53 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// What comes before a word, or a semicolon, outside of parentheses; takes that, too.
-    pub(super) fn until(&mut self, end: Option<&str>) -> Result<&'t [TokenWithSpan], SqlError> {
+    pub(super) fn expect_token(&mut self, token: &Token) -> Result<(), SqlError> {
+        if self.takes(token) {
+            return Ok(());
+        }
+        Err(self.peek().map_or_else(|| missing(&token.to_string()), near))
+    }
+
+    /// Takes `:=` or `=`.
+    pub(super) fn takes_assignment(&mut self) -> bool {
+        self.takes(&Token::Assignment) || self.takes(&Token::Eq)
+    }
+
+    /// Whether the next token is one of these words.
+    pub(super) fn is_at(&self, words: &[&str]) -> bool {
+        self.peek().is_some_and(|next| words.iter().any(|word| is(next, word)))
+    }
+
+    /// Takes the tokens before one of `ends` outside of parentheses, and leaves that. An end is a word or
+    /// one of `; , ) ]`.
+    pub(super) fn before(&mut self, ends: &[&str]) -> Result<&'t [TokenWithSpan], SqlError> {
         let (start, mut depth) = (self.at, 0_usize);
         for (at, token) in self.solid() {
+            let symbol = match token {
+                Token::SemiColon => ";",
+                Token::Comma => ",",
+                Token::RParen => ")",
+                Token::RBracket => "]",
+                _ => "",
+            };
+            let is_end = ends.iter().any(|end| *end == symbol || is(token, end));
             match token {
-                Token::LParen | Token::LBracket => depth += 1,
-                Token::RParen | Token::RBracket => depth = depth.saturating_sub(1),
-                Token::SemiColon => match end {
-                    None => {
-                        self.at = at + 1;
-                        return Ok(&self.tokens[start..at]);
-                    }
-                    Some(_) => return Err(near(token)),
-                },
-                token if depth == 0 && end.is_some_and(|end| is(token, end)) => {
-                    self.at = at + 1;
+                _ if is_end && (depth == 0 || symbol == ";") => {
+                    self.at = at;
                     return Ok(&self.tokens[start..at]);
                 }
+                Token::LParen | Token::LBracket => depth += 1,
+                Token::RParen | Token::RBracket => depth = depth.saturating_sub(1),
+                Token::SemiColon => return Err(near(token)),
                 _ => {}
             }
         }
-        Err(missing(&end.map_or_else(|| "a semicolon".to_owned(), str::to_uppercase)))
+        Err(missing(&ends.join(" or ").to_uppercase()))
+    }
+
+    /// The same for one end, which is taken too.
+    pub(super) fn until(&mut self, end: &str) -> Result<&'t [TokenWithSpan], SqlError> {
+        let tokens = self.before(&[end])?;
+        self.next(end).map(|_| tokens)
     }
 }

@@ -14,6 +14,7 @@ mod windows;
 pub(crate) use clauses::in_dependency_order;
 pub(super) use order::{by_number, output_column};
 pub(super) use rows::name_fields;
+pub(crate) use table_functions::called_in_from;
 pub(super) use table_functions::returns_sets;
 
 use std::ops::ControlFlow;

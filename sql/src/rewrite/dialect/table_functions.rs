@@ -11,13 +11,14 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg,
-    FunctionArgExpr, FunctionArguments, Ident, ObjectName, OrderByExpr, OrderByKind,
-    OrderByOptions, Query, Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, UnaryOperator, Value, Visitor, VisitorMut, WildcardAdditionalOptions, WindowSpec,
-    WindowType,
+    FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, OrderByExpr,
+    OrderByKind, OrderByOptions, Query, Select, SelectItem, SetExpr, TableAlias,
+    TableAliasColumnDef, TableFactor, UnaryOperator, Value, Visitor, VisitorMut,
+    WildcardAdditionalOptions, WindowSpec, WindowType,
 };
 use meridian_sql_catalog::SYSTEM_SCHEMA;
 use meridian_sql_catalog::admin_functions::check;
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_functions::rows_of;
 use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::walk::{Walk, WalkMut};
@@ -129,7 +130,8 @@ impl VisitorMut for Tables {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        let subquery = check_call(factor).or_else(|| Called::of(factor).map(Called::subquery));
+        let built_in = || Called::of(factor)?.subquery();
+        let subquery = check_call(factor).or_else(built_in).or_else(|| one_row(factor));
         if let Some(subquery) = subquery {
             *factor = subquery;
         }
@@ -326,11 +328,12 @@ impl Called {
         })
     }
 
-    fn subquery(self) -> TableFactor {
+    /// The subquery for a built-in function that returns a set.
+    fn subquery(self) -> Option<TableFactor> {
         if let Some(special) = self.records().or_else(|| self.series()) {
-            return special;
+            return Some(special);
         }
-        let Some(columns) = self.columns() else { return self.one_row() };
+        let columns = self.columns()?;
         let arrays: Vec<Expr> = columns.iter().map(|(_, array)| array.clone()).collect();
         let mut items: Vec<SelectItem> =
             columns.into_iter().map(|(name, array)| item(rows_out(array), &name)).collect();
@@ -338,18 +341,7 @@ impl Called {
             let ordinals = rows_out(build::call("ordinals", arrays));
             items.push(item(ordinals, "ordinality"));
         }
-        self.derived(build::select(items, Vec::new(), None))
-    }
-
-    /// Any other function, which answers one value.
-    fn one_row(self) -> TableFactor {
-        let alias = self.alias.as_ref().map(|alias| fold(&alias.name));
-        let name = alias.unwrap_or_else(|| self.name.clone());
-        let mut items = vec![item(build::call(&self.name, self.arguments.clone()), &name)];
-        if self.with_ordinality {
-            items.push(item(build::number(1), "ordinality"));
-        }
-        self.derived(build::select(items, Vec::new(), None))
+        Some(self.derived(build::select(items, Vec::new(), None)))
     }
 
     /// The subquery that replaces the function, under its name.
@@ -415,6 +407,54 @@ impl Called {
         let alias = Some(TableAlias { columns: Vec::new(), ..alias.clone() });
         let (name, arguments) = (self.name.clone(), self.arguments.clone());
         Some(Self { name, arguments, alias, with_ordinality: false }.derived(query))
+    }
+}
+
+/// Quotes the column's name in the subquery of [`one_row`]. PostgreSQL's syntax has no such quotes.
+const CALL_QUOTE: char = '`';
+
+/// The subquery for any other function, which selects its value.
+fn one_row(factor: &TableFactor) -> Option<TableFactor> {
+    let (name, args, alias, with_ordinality) = match factor {
+        TableFactor::Table { name, args: Some(args), alias, with_ordinality, .. } => {
+            (name, &args.args, alias, *with_ordinality)
+        }
+        TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+            (name, args, alias, *with_ordinality)
+        }
+        _ => return None,
+    };
+    let (schema, last) = split(name)?;
+    if schema.as_deref().is_some_and(|it| [SYSTEM_SCHEMA, "information_schema"].contains(&it)) {
+        return None;
+    }
+    let list =
+        FunctionArgumentList { duplicate_treatment: None, args: args.clone(), clauses: Vec::new() };
+    let mut expr = build::function(&last, list);
+    if let (Expr::Function(call), false) = (&mut expr, schema.as_deref() == Some("pg_catalog")) {
+        call.name = name.clone();
+    }
+    let alias = alias.clone().unwrap_or_else(|| build::alias(build::quoted(&last), []));
+    let lateral = names_columns(&expr);
+    let column = Ident::with_quote(CALL_QUOTE, fold(&alias.name));
+    let mut items = vec![SelectItem::ExprWithAlias { expr, alias: column }];
+    items.extend(with_ordinality.then(|| item(build::number(1), "ordinality")));
+    let subquery = Box::new(build::select(items, Vec::new(), None));
+    Some(TableFactor::Derived { lateral, subquery, alias: Some(alias), sample: None })
+}
+
+/// The call that a subquery has replaced, unless its function is a built-in one that returns a set, and
+/// whether it has WITH ORDINALITY.
+pub(crate) fn called_in_from(factor: &TableFactor) -> Option<(&Function, bool)> {
+    let TableFactor::Derived { subquery, .. } = factor else { return None };
+    let SetExpr::Select(select) = subquery.body.as_ref() else { return None };
+    match select.projection.first()? {
+        SelectItem::ExprWithAlias { expr: Expr::Function(call), alias }
+            if alias.quote_style == Some(CALL_QUOTE) =>
+        {
+            Some((call, select.projection.len() > 1))
+        }
+        _ => None,
     }
 }
 

@@ -13,6 +13,12 @@ const FUNCTIONS: &[(Kind, &str, &str)] = &[
     ("numeric", "STABLE LANGUAGE sql", "SELECT x"),
     ("timestamptz", "IMMUTABLE STRICT LANGUAGE sql", "SELECT $1"),
     ("ints", "VOLATILE LANGUAGE sql", "SELECT x"),
+    ("date", "LANGUAGE plpgsql", "BEGIN PERFORM 1 / 0; EXCEPTION WHEN OTHERS THEN RETURN x; END"),
+    (
+        "interval",
+        "LANGUAGE plpgsql",
+        "DECLARE r record; BEGIN EXECUTE $$SELECT $1 AS v$$ INTO r USING x; RETURN r.v; END",
+    ),
 ];
 
 /// For each type, the constraint of a domain over it.
@@ -39,7 +45,14 @@ pub fn definitions() -> Vec<String> {
         ]
     });
     let counter = ["DROP SEQUENCE IF EXISTS calls", "CREATE SEQUENCE calls"].map(String::from);
-    functions.chain(domains).chain(counter).collect()
+    let sets = FUNCTIONS.iter().map(|(kind, ..)| {
+        let name = types::named(kind).name;
+        format!(
+            "CREATE OR REPLACE FUNCTION rows_{kind}(x {name}) RETURNS TABLE (n int, v {name}) \
+             STABLE LANGUAGE plpgsql AS 'BEGIN RETURN NEXT; RETURN QUERY SELECT 1, x; END'"
+        )
+    });
+    functions.chain(sets).chain(domains).chain(counter).collect()
 }
 
 impl Author<'_> {
@@ -47,7 +60,11 @@ impl Author<'_> {
     pub fn passed_on(&mut self, kind: Kind, depth: usize) -> (String, Level) {
         let operand = self.operand(kind, depth, Level::Cast);
         let name = types::named(kind).name;
-        match self.chance.below(4) {
+        match self.chance.below(5) {
+            4 if FUNCTIONS.iter().any(|it| it.0 == kind) => (
+                format!("(SELECT f.v FROM rows_{kind}({operand}) f WHERE f.n = 1)"),
+                Level::Operand,
+            ),
             0 | 1 if FUNCTIONS.iter().any(|it| it.0 == kind) => {
                 (format!("same_{kind}({operand})"), Level::Operand)
             }

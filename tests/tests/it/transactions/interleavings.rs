@@ -169,6 +169,11 @@ fn weaker_levels_behave_as_in_postgresql() {
 }
 
 #[test]
+fn routines_commit_whole_transactions_and_meet_their_limits() {
+    run_file("routines");
+}
+
+#[test]
 fn table_locks_behave_as_in_postgresql() {
     run_file("table_locks");
 }

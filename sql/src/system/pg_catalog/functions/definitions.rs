@@ -1,8 +1,9 @@
 //! The statements that would create a routine, or the rule of a view.
 
-use meridian_sql_catalog::{PUBLIC, ProcedureInfo};
+use meridian_sql_catalog::{Argument, FunctionInfo, PUBLIC, ProcedureInfo, relation_oid};
 use meridian_sql_functions::Outcome;
 use meridian_sql_parser::quote_identifier;
+use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_types::Value;
 
 use crate::system::pg_catalog::rows::dependencies::rule_oid;
@@ -14,7 +15,12 @@ pub(super) fn of_routine(world: &CatalogState, args: &[Value]) -> Outcome {
     let Some(function) = oid.and_then(|oid| world.function(oid)) else {
         let found = world.snapshot.procedures().values().find(|it| Some(it.oid()) == oid);
         let text = |it: &ProcedureInfo| {
-            create("procedure", PUBLIC, it, &format!("({})\n LANGUAGE plpgsql", it.declared(true)))
+            create(
+                "procedure",
+                PUBLIC,
+                it,
+                &format!("({})\n LANGUAGE plpgsql", arguments(world, it, true)),
+            )
         };
         return Ok(found.map(|it| text(it)).into());
     };
@@ -27,10 +33,55 @@ pub(super) fn of_routine(world: &CatalogState, args: &[Value]) -> Outcome {
     let options: String =
         options.into_iter().filter_map(|(is_set, word)| is_set.then_some(word)).collect();
     let language = if traits.is_sql { "sql" } else { "plpgsql" };
-    let (arguments, returns) = (function.declared(true), function.returns.display_name());
+    let (arguments, returns) = (arguments(world, &function.routine, true), result(world, function));
     let clauses = format!("({arguments})\n RETURNS {returns}\n LANGUAGE {language}\n{options}");
     let schema = world.snapshot.schema_name(function.schema);
     Ok(create("function", schema, &function.routine, clauses.trim_end()).into())
+}
+
+/// `pg_get_function_arguments`.
+pub(super) fn arguments(
+    world: &CatalogState,
+    routine: &ProcedureInfo,
+    with_defaults: bool,
+) -> String {
+    let is_procedure = world.snapshot.function_by_id(routine.id).is_none();
+    let is_table = world.snapshot.function_result(routine.id).is_table;
+    let shown = routine.arguments.iter().filter(|it| !is_table || it.mode == Mode::In).map(|it| {
+        let mode = match it.mode {
+            Mode::In if is_procedure => "IN ",
+            Mode::In => "",
+            Mode::Out => "OUT ",
+            Mode::InOut => "INOUT ",
+        };
+        let default =
+            it.default.as_ref().filter(|_| with_defaults).map(|it| format!(" DEFAULT {it}"));
+        format!("{mode}{}{}", name_and_type(world, it), default.unwrap_or_default())
+    });
+    shown.collect::<Vec<_>>().join(", ")
+}
+
+fn name_and_type(world: &CatalogState, argument: &Argument) -> String {
+    let pg_type = world.format_type(argument.pg_type.oid(), None);
+    match argument.name.as_str() {
+        "" => pg_type,
+        name => format!("{} {pg_type}", quote_identifier(name)),
+    }
+}
+
+/// `pg_get_function_result`.
+pub(super) fn result(world: &CatalogState, function: &FunctionInfo) -> String {
+    let result = world.snapshot.function_result(function.routine.id);
+    if result.is_table {
+        let columns: Vec<_> =
+            function.routine.results().map(|it| name_and_type(world, it)).collect();
+        return format!("TABLE({})", columns.join(", "));
+    }
+    let name = match result.row_type {
+        Some(table) => world.regclass_name(relation_oid(table)),
+        None => world.format_type(function.returns.oid(), None),
+    };
+    if result.is_set { format!("SETOF {name}") } else { name }
 }
 
 fn create(kind: &str, schema: &str, routine: &ProcedureInfo, clauses: &str) -> String {

@@ -71,7 +71,7 @@ pub(super) fn all() -> Vec<SessionFunction> {
             let own = args[0]
                 .as_oid()
                 .and_then(|oid| world.function(oid))
-                .map(|own| own.returns.display_name());
+                .map(|own| definitions::result(world, own));
             Ok(own
                 .or_else(|| function_of(args).map(|function| function.returns.to_string()))
                 .into())
@@ -184,11 +184,11 @@ fn client(world: &CatalogState) -> Result<&SessionInfo, SqlError> {
 /// The arguments of a function or procedure, as they would be declared.
 fn arguments_of(world: &CatalogState, args: &[Value], with_defaults: bool) -> Option<String> {
     if let Some(own) = args[0].as_oid().and_then(|oid| world.function(oid)) {
-        return Some(own.declared(with_defaults));
+        return Some(definitions::arguments(world, &own.routine, with_defaults));
     }
     let mut procedures = world.snapshot.procedures().values();
     match procedures.find(|procedure| Some(procedure.oid()) == args[0].as_oid()) {
-        Some(procedure) => Some(procedure.declared(with_defaults)),
+        Some(procedure) => Some(definitions::arguments(world, procedure, with_defaults)),
         None => function_of(args).map(Function::arguments),
     }
 }

@@ -3,6 +3,7 @@
 //! The schema `meridian` and all that is in it belong to a built-in extension, so a dump leaves them out.
 
 use meridian_sql_catalog::admin_functions::FUNCTIONS;
+use meridian_sql_catalog::lookup::functions_in;
 use meridian_sql_catalog::{OwnedBy, SYSTEM_SCHEMA, ViewInfo, relation_oid};
 
 use super::{Row, catalog_oid, default_oid, positions, user_tables};
@@ -144,9 +145,23 @@ fn of_views(world: &CatalogState, all: &mut Vec<Dependency>) {
     }
 }
 
+/// A function needs the table whose rows it returns, and a view needs the functions that it calls.
+fn of_functions(world: &CatalogState, all: &mut Vec<Dependency>) {
+    let function = |id| ("pg_proc", relation_oid(id));
+    for id in world.snapshot.functions().map(|it| it.routine.id) {
+        let table = world.snapshot.function_result(id).row_type;
+        all.extend(table.map(|table| (function(id), class(relation_oid(table)), None, 'n')));
+    }
+    for view in world.snapshot.views() {
+        let Ok(query) = world.snapshot.query(&view.query) else { continue };
+        let called = functions_in(&world.snapshot, &view.search_path, &query).into_iter();
+        all.extend(called.map(|id| (("pg_rewrite", rule_oid(view)), function(id), None, 'n')));
+    }
+}
+
 pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let mut all = Vec::new();
-    for add in [of_keys, of_sequences, of_views] {
+    for add in [of_keys, of_sequences, of_views, of_functions] {
         add(world, &mut all);
     }
     let relations = world

@@ -1,9 +1,9 @@
 //! The rows of `pg_proc` and `pg_language`.
 
 use meridian_sql_catalog::admin_functions::{FUNCTIONS, Kind, Parameter};
-use meridian_sql_catalog::{PUBLIC, ProcedureInfo};
+use meridian_sql_catalog::{Argument, PUBLIC, ProcedureInfo};
 use meridian_sql_parser::statement::definition::Mode;
-use meridian_sql_types::PgType;
+use meridian_sql_types::{PgType, Value};
 
 use super::Row;
 use crate::system::pg_catalog::definition::Definition;
@@ -38,8 +38,15 @@ fn procedure(
     of: &ProcedureInfo,
     schema: &str,
 ) -> Row {
-    let (given, access) =
-        (|| of.arguments.iter().filter(|own| own.mode != Mode::Out), world.access(of.id));
+    let (given, access, result) =
+        (|| of.inputs(), world.access(of.id), world.snapshot.function_result(of.id));
+    let mode = |own: &Argument| match own.mode {
+        Mode::In => 'i',
+        Mode::InOut => 'b',
+        Mode::Out if result.is_table => 't',
+        Mode::Out => 'o',
+    };
+    let with_outputs = |all: Value| if of.results().next().is_some() { all } else { Value::Null };
     definition.row([
         ("oid", of.oid().into()),
         ("proname", (&of.name).into()),
@@ -55,6 +62,13 @@ fn procedure(
         ("pronargdefaults", given().filter(|own| own.default.is_some()).count().into()),
         ("prorettype", PgType::Void.oid().into()),
         ("proargtypes", given().map(|own| own.pg_type.oid()).collect()),
+        ("proretset", result.is_set.into()),
+        ("prorows", if result.is_set { 1_000 } else { 0 }.into()),
+        (
+            "proallargtypes",
+            with_outputs(of.arguments.iter().map(|own| own.pg_type.oid()).collect()),
+        ),
+        ("proargmodes", with_outputs(of.arguments.iter().map(mode).collect())),
         ("proargnames", of.arguments.iter().map(|own| &own.name).collect()),
         ("prosrc", (&of.body).into()),
     ])
