@@ -241,11 +241,16 @@ fn fix_timestamps(storage: &Storage, wanted: Option<TimestampSource>) -> Result<
     }
 }
 
+/// `name` is the cluster's protocol if it has its own source of timestamps.
 fn another_protocol(name: Option<&[u8]>) -> TxnError {
-    let name = name.map(|it| format!(": {}", String::from_utf8_lossy(it))).unwrap_or_default();
+    let remedy = match name {
+        Some(name) => format!("--protocol {}", String::from_utf8_lossy(name)),
+        None => "the protocol that it was created with".to_owned(),
+    };
     TxnError::refused(
-        format!("the data belongs to a cluster with another commit protocol{name}"),
-        "Whether a cluster uses `calvin`, `hlc` or `oracle` is fixed when it is created. Use another \
-         data folder, or the protocol that it was created with.",
+        format!(
+            "the data belongs to a cluster with another commit protocol; use {remedy}, or another data folder"
+        ),
+        "Whether a cluster uses `calvin`, `hlc` or `oracle` is fixed when it is created.",
     )
 }
