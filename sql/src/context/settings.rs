@@ -636,7 +636,9 @@ fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, S
                 _ => &lower,
             };
             let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(given));
-            let found = found.ok_or_else(invalid)?;
+            let found = found.ok_or_else(|| {
+                invalid().hint(format!("Available values: {}.", choices.join(", ")))
+            })?;
             Ok(match (setting.name, *found) {
                 ("client_encoding", _) => "UTF8",
                 (_, choice) => choice,
