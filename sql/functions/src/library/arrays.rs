@@ -1,4 +1,4 @@
-//! Array functions. Subscripts begin at 1.
+//! Array functions. Subscripts begin at 1, but those of `int2vector` and `oidvector` at 0.
 
 use std::cmp::Ordering;
 
@@ -66,6 +66,11 @@ fn elements(call: &Call<'_>, argument: usize) -> Vec<Value> {
         BaseType::Record => call.list(argument),
         _ => flat(call.value(argument)),
     }
+}
+
+/// The first subscript of the first argument.
+fn lower_bound(call: &Call<'_>) -> usize {
+    usize::from(!matches!(call.pg_type(0), PgType::Int2Vector | PgType::OidVector))
 }
 
 fn length(call: &Call<'_>) -> Option<usize> {
@@ -164,7 +169,8 @@ fn contains(whole: &[Value], part: &[Value]) -> Value {
 
 fn positions(call: &Call<'_>) -> Result<impl Iterator<Item = usize>, SqlError> {
     let (items, wanted) = (line(call)?.into_iter().enumerate(), call.value(1));
-    Ok(items.filter(move |(_, item)| same(item, &wanted)).map(|(at, _)| at + 1))
+    let first = lower_bound(call);
+    Ok(items.filter(move |(_, item)| same(item, &wanted)).map(move |(at, _)| at + first))
 }
 
 fn position(call: &Call<'_>) -> Outcome {
@@ -177,7 +183,7 @@ fn position(call: &Call<'_>) -> Outcome {
             "initial position must not be null",
         ));
     }
-    let from = usize::try_from(call.given_int(2).unwrap_or(1)).unwrap_or(0);
+    let from = usize::try_from(call.given_int(2).unwrap_or(0)).unwrap_or(0);
     Ok(positions(call)?.find(|at| *at >= from).into())
 }
 
@@ -206,7 +212,8 @@ fn trimmed(call: &Call<'_>) -> Outcome {
 }
 
 fn subscript(call: &Call<'_>) -> Outcome {
-    let place = usize::try_from(call.int(1)).ok().and_then(|place| place.checked_sub(1));
+    let place =
+        usize::try_from(call.int(1)).ok().and_then(|place| place.checked_sub(lower_bound(call)));
     let mut items = call.list(0);
     Ok(match place {
         Some(place) if place < items.len() => items.swap_remove(place),
@@ -218,7 +225,8 @@ fn subscript(call: &Call<'_>) -> Outcome {
 fn slice(call: &Call<'_>) -> Outcome {
     let items = call.list(0);
     let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
-    let (from, to) = (call.int(1).max(1), call.int(2).min(length));
+    let shift = i64::from(lower_bound(call) == 0);
+    let (from, to) = ((call.int(1) + shift).max(1), (call.int(2) + shift).min(length));
     let at = |place: i64| usize::try_from(place).unwrap_or(0);
     Ok(if from > to {
         Value::List(Vec::new())
@@ -228,7 +236,7 @@ fn slice(call: &Call<'_>) -> Outcome {
 }
 
 fn subscripts(call: &Call<'_>) -> Outcome {
-    let places = 1..=length(call).unwrap_or(0);
+    let places = lower_bound(call)..lower_bound(call) + length(call).unwrap_or(0);
     Ok(if call.bool(2) { places.rev().collect() } else { places.collect() })
 }
 
@@ -295,10 +303,9 @@ fn limited(value: Value, to: PgType, format: &SessionFormat) -> Outcome {
 pub(super) fn functions() -> Vec<Functions> {
     let mut functions = comparisons();
     functions.extend([
-        of("array_length(array, int4) int4; array_upper(array, int4) int4", |c| {
-            Ok(length(c).into())
-        }),
-        of("array_lower(array, int4) int4", |c| Ok(length(c).map(|_| 1).into())),
+        of("array_length(array, int4) int4", |c| Ok(length(c).into())),
+        of("array_lower(array, int4) int4", |c| Ok(length(c).map(|_| lower_bound(c)).into())),
+        of("array_upper(array, int4) int4", |c| Ok(length(c).map(|length| lower_bound(c) + length - 1).into())),
         of("limit_elements(array, text) array", |c| {
             limited(c.value(0), PgType::from_text(c.text(1))?, c.format)
         }),
@@ -312,8 +319,9 @@ pub(super) fn functions() -> Vec<Functions> {
             Ok((dimensions > 0).then_some(dimensions).into())
         }),
         of("array_dims(array) text", |c| {
-            let shown: String =
-                dimensions(&c.value(0)).iter().map(|length| format!("[1:{length}]")).collect();
+            let first = lower_bound(c);
+            let bounds = |length: &usize| format!("[{first}:{}]", first + length - 1);
+            let shown: String = dimensions(&c.value(0)).iter().map(bounds).collect();
             Ok((!shown.is_empty()).then_some(shown).into())
         }),
         of("array_append(array, element) array; ||(array, element) array", append).lenient(),
@@ -352,8 +360,7 @@ pub(super) fn functions() -> Vec<Functions> {
         of("accumulated(array) array", accumulated),
         of("trim_array(array, int4) array", trimmed),
         of("array_subscript(array, int4) item", subscript),
-// The subscripts of the catalogs' vectors and of a name begin with 0.
- of("vector_subscript(array, int4) item", |call| Ok(usize::try_from(call.int(1)).ok().and_then(|at| call.list(0).into_iter().nth(at)).into())),
+// The subscripts of a name begin with 0.
  of("name_subscript(text, int4) text", |call| Ok(usize::try_from(call.int(1)).ok().and_then(|at| call.text(0).chars().nth(at)).into())),
         of("array_part(array, int4, int4) array", slice),
         of(
@@ -366,10 +373,6 @@ pub(super) fn functions() -> Vec<Functions> {
             Ok((1..=longest).collect())
         })
         .lenient(),
-        // The same from another subscript on: the catalogs' vectors begin with 0.
-        of("array_subscripts(array, int4, int4) setof int4", |c| {
-            Ok((c.int(2)..).take(length(c).unwrap_or(0)).collect())
-        }),
     ]);
     functions
 }

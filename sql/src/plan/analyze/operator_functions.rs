@@ -155,11 +155,6 @@ impl ExprPlanner for Operators {
             GetFieldAccess::ListIndex { key } if of == Some(PgType::Name) => {
                 ("name_subscript", vec![key.as_ref().clone()])
             }
-            GetFieldAccess::ListIndex { key }
-                if matches!(of, Some(PgType::Int2Vector | PgType::OidVector)) =>
-            {
-                ("vector_subscript", vec![key.as_ref().clone()])
-            }
             GetFieldAccess::ListIndex { key } => ("array_subscript", vec![key.as_ref().clone()]),
             GetFieldAccess::ListRange { start, stop, .. } => {
                 ("array_part", vec![start.as_ref().clone(), stop.as_ref().clone()])

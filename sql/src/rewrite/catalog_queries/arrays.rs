@@ -1,17 +1,16 @@
-//! Arrays out of rows, and rows out of arrays.
+//! Arrays out of rows.
 
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
-    FunctionArgumentList, FunctionArguments, Ident, LambdaFunction, LambdaFunctionParameter,
-    LambdaSyntax, OneOrManyWithParens, OrderByExpr, OrderByKind, Query, Select, SelectItem,
-    TableFactor, TableWithJoins, Value,
+    FunctionArgumentList, Ident, LambdaFunction, LambdaFunctionParameter, LambdaSyntax,
+    OneOrManyWithParens, OrderByExpr, OrderByKind, Query, Select, SelectItem, TableFactor,
+    TableWithJoins, Value,
 };
 use meridian_sql_parser::build;
 
 use super::catalog_name;
 use super::subqueries::{aggregates, decorrelate, is_grouped, only_select, with_body};
 use crate::rewrite::dialect::returns_sets;
-use crate::system::pg_catalog::definition;
 
 /// `ARRAY(SELECT x FROM ... ORDER BY y)` as `(SELECT array_agg(x ORDER BY y) FROM ...)`, or an empty
 /// array where that is NULL.
@@ -111,24 +110,4 @@ fn or_empty(array: Expr) -> Expr {
 fn typed(mut expr: Expr) -> Expr {
     build::typed(&mut expr);
     expr
-}
-
-/// `generate_subscripts(x, 1)` as `array_subscripts(x, 1, first)`. Arrays count from 1, but
-/// `int2vector` and `oidvector` from 0, which only the catalogs have.
-pub(super) fn subscripts_of(args: &FunctionArguments) -> Option<Expr> {
-    let FunctionArguments::List(list) = args else { return None };
-    let [
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(array)),
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(dimension)),
-    ] = list.args.as_slice()
-    else {
-        return None;
-    };
-    let name = build::column_name(array);
-    let is_vector = definition::all()
-        .flat_map(|relation| &relation.columns)
-        .any(|column| Some(column.name) == name.as_deref() && column.type_name.ends_with("vector"));
-    let first = build::number(u32::from(!is_vector));
-    let args = vec![array.clone(), dimension.clone(), first];
-    Some(build::call("array_subscripts", args))
 }

@@ -11,7 +11,6 @@
 //! | `x COLLATE "C"`, or `pg_catalog.default` | `x`: every string is ordered by its bytes |
 //! | `x::regclass` (`regtype`, `regproc`, ...) | `regclassin(x)`, an object id |
 //! | the same cast to text | `regclassout(regclassin(x))`, a name |
-//! | `generate_subscripts(x, 1)` | `array_subscripts(x, 1, first)` |
 //! | `ARRAY(SELECT x ...)` | `(SELECT array_agg(x) ...)`, empty for NULL |
 //! | `x = ANY('{a,b}')`, `x <> ALL('{a,b}')` | `x IN ('a', 'b')`, `x NOT IN ('a', 'b')` |
 //! | `x LIKE y ESCAPE '/'` | `x LIKE like_escape(y, '/')` |
@@ -96,16 +95,10 @@ impl VisitorMut for Dialect {
         match expr {
             Expr::Function(function) => {
                 unqualify(&mut function.name);
-                let name = catalog_name(&function.name);
-                let rewritten = match (name.as_deref(), &function.args) {
-                    (Some("array"), FunctionArguments::Subquery(query)) => {
-                        arrays::array_of(query).or_else(|| Some(arrays::array_of_any(query)))
-                    }
-                    (Some("generate_subscripts"), args) => arrays::subscripts_of(args),
-                    _ => None,
-                };
-                if let Some(rewritten) = rewritten {
-                    *expr = rewritten;
+                if let FunctionArguments::Subquery(query) = &function.args
+                    && catalog_name(&function.name).as_deref() == Some("array")
+                {
+                    *expr = arrays::array_of(query).unwrap_or_else(|| arrays::array_of_any(query));
                 }
             }
             Expr::Identifier(name)

@@ -228,7 +228,7 @@ pub(super) fn quantified(
 /// A slice without a bound goes as far as there is something.
 pub(super) fn bounded(access: &mut AccessExpr) {
     if let AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, .. }) = access {
-        lower_bound.get_or_insert_with(|| build::number(1));
+        lower_bound.get_or_insert_with(|| build::number(0));
         upper_bound.get_or_insert_with(|| build::number(i32::MAX.unsigned_abs()));
     }
 }
