@@ -14,9 +14,9 @@ use crate::grammar::{
     substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
-use crate::normalize;
 use crate::statement::{Kind, Statement, alter_table, command, control, copy, cursor, definition};
 use crate::tokens::{Offsets, syntax_error, tokenize};
+use crate::{build, normalize};
 
 /// Splits a text at its semicolons and parses each statement; empty ones are left out.
 ///
@@ -212,6 +212,9 @@ fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
         Kind::Copy(Arc::new(copying))
     } else if let Some(own) = definition::parse(parser)? {
         Kind::Definition(Arc::new(own))
+    } else if control::words(parser, &["reset", "time", "zone"]) {
+        let reset = ast::Reset::ConfigurationParameter(build::name(["timezone"]));
+        Kind::Sql(Arc::new(ast::Statement::Reset(ast::ResetStatement { reset })))
     } else {
         let statement = parser.parse_statement()?;
         match definition::select_into(&statement) {

@@ -155,7 +155,13 @@ const SETTINGS: &[Setting] = &[
     ),
     setting("in_hot_standby", "off", Kind::ReadOnly, true, "Whether the server is read-only."),
     setting("integer_datetimes", "on", Kind::ReadOnly, true, "Times are integers."),
-    setting("IntervalStyle", "postgres", Kind::Fixed, true, "The output format of intervals."),
+    setting(
+        "IntervalStyle",
+        "postgres",
+        Kind::Choice(&["postgres", "iso_8601"]),
+        true,
+        "The output format of intervals.",
+    ),
     setting("is_superuser", "on", Kind::ReadOnly, true, "Whether the user is a superuser."),
     setting("jit", "off", Kind::Bool, false, "No effect: there is no JIT compiler."),
     setting(
@@ -519,6 +525,7 @@ impl Settings {
         // SET has refused values that do not parse.
         SessionFormat::new(value("TimeZone"), value("DateStyle"), value("extra_float_digits"))
             .unwrap_or_default()
+            .with_interval_style(value("IntervalStyle"))
     }
 
     /// The transaction is over: what was set for it is forgotten.
@@ -628,6 +635,12 @@ fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, S
         Kind::Size => {
             let size = bytes(&lower).filter(|size| *size > 0).ok_or_else(invalid)?;
             Ok(size.to_string())
+        }
+        Kind::Choice(_)
+            if setting.name == "IntervalStyle"
+                && matches!(lower.as_str(), "postgres_verbose" | "sql_standard") =>
+        {
+            Err(SqlError::unsupported(format!("the interval style {lower} is not supported")))
         }
         Kind::Choice(choices) => {
             // asyncpg sends the name of its encoding in quotes, which PostgreSQL ignores.

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, StringArray};
+use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_parser::{fold, quote_identifier};
-use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
+use meridian_sql_parser::{build, fold, quote_identifier};
+use meridian_sql_types::{
+    ColumnDescription, Notice, PgType, SessionFormat, SqlError, SqlState, TimeZone, interval, text,
+};
 
 use super::{Session, named_statements};
 use crate::context::StatementContext;
@@ -205,11 +208,15 @@ fn run_set(context: &mut StatementContext, set: &ast::Set) -> Result<Outcome, Sq
             context.settings_changed(change);
         }
         ast::Set::SetTimeZone { local, value } => {
+            let value = match value {
+                ast::Expr::Interval(offset) => build::string(zone_at(offset)?.name()),
+                other => other.clone(),
+            };
             let assignment = ast::Set::SingleAssignment {
                 scope: local.then_some(ast::ContextModifier::Local),
                 hivevar: false,
                 variable: vec![ast::Ident::new("timezone")].into(),
-                values: vec![value.clone()],
+                values: vec![value],
             };
             return run_set(context, &assignment);
         }
@@ -226,6 +233,41 @@ fn run_set(context: &mut StatementContext, set: &ast::Set) -> Result<Outcome, Sq
         }
     }
     done("SET")
+}
+
+/// The time zone whose offset from UTC is an interval.
+fn zone_at(offset: &ast::Interval) -> Result<TimeZone, SqlError> {
+    let mut written = setting_value(std::slice::from_ref(offset.value.as_ref()))?;
+    let invalid = |written: &str| {
+        let message = format!("invalid value for parameter \"TimeZone\": \"INTERVAL '{written}'\"");
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    };
+    // The last field is the unit of a bare number, and smaller fields are dropped.
+    let (unit, step) = match offset.last_field.as_ref().or(offset.leading_field.as_ref()) {
+        None => ("seconds", 1),
+        Some(ast::DateTimeField::Minute)
+            if offset.leading_field == Some(ast::DateTimeField::Hour) =>
+        {
+            ("minutes", 60)
+        }
+        Some(ast::DateTimeField::Hour) => ("hours", 3_600),
+        Some(_) => {
+            return Err(SqlError::syntax("time zone interval must be HOUR or HOUR TO MINUTE"));
+        }
+    };
+    if written.trim().parse::<f64>().is_ok() {
+        written = format!("{written} {unit}");
+    }
+    match text::parse(PgType::Interval, &written, &SessionFormat::default())? {
+        ScalarValue::IntervalMonthDayNano(Some(span)) if span.months == 0 && span.days == 0 => {
+            let seconds = i32::try_from(interval::micros(span) / 1_000_000 / step * step).ok();
+            seconds
+                .filter(|it| it.abs() < 168 * 3_600)
+                .map(TimeZone::east)
+                .ok_or_else(|| invalid(&written))
+        }
+        _ => Err(invalid(&written)),
+    }
 }
 
 /// The names of schemas, each as an identifier, also where it is written as a text.

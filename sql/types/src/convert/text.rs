@@ -264,6 +264,7 @@ pub(super) fn write(
         Cell::Timestamp(micros) => {
             dates::write_timestamp(*micros, pg_type == PgType::Timestamptz, session, out);
         }
+        Cell::Interval(value) if session.has_iso_intervals() => interval::write_iso(*value, out),
         Cell::Interval(value) => interval::write(*value, out),
         Cell::List(elements) => match pg_type {
             PgType::Int2Vector | PgType::OidVector => write_vector(elements, session, out)?,

@@ -11,8 +11,10 @@ use datafusion::common::config::ConfigOptions;
 use self::zone::TimeZone;
 use crate::error::{SqlError, external};
 
-/// A session's `TimeZone`, `DateStyle` and `extra_float_digits`. `IntervalStyle` is always
-/// `postgres`, and `bytea_output` is `hex`.
+const ISO_INTERVALS: &str = "iso_8601";
+
+/// A session's `TimeZone`, `DateStyle`, `IntervalStyle` and `extra_float_digits`. `bytea_output` is
+/// always `hex`.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct SessionFormat {
     /// The setting `TimeZone`.
@@ -27,6 +29,7 @@ pub(crate) struct Style {
     date_order: DateOrder,
     /// `extra_float_digits`, if it is zero or less.
     extra_float_digits: Option<i8>,
+    has_iso_intervals: bool,
 }
 
 /// How dates are written.
@@ -89,6 +92,7 @@ impl SessionFormat {
                 .unwrap_or_default(),
             date_order: date_order.unwrap_or_default(),
             extra_float_digits: float_digits.parse().ok().filter(|digits| *digits <= 0),
+            has_iso_intervals: false,
         };
         Ok(Self { time_zone })
     }
@@ -100,7 +104,18 @@ impl SessionFormat {
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let mut parts = text.split('\n');
         let mut next = || parts.next().unwrap_or_default();
-        Self::new(next(), next(), next())
+        Ok(Self::new(next(), next(), next())?.with_interval_style(next()))
+    }
+
+    /// The same format with this value of `IntervalStyle`.
+    #[must_use]
+    pub fn with_interval_style(mut self, style: &str) -> Self {
+        self.time_zone.style.has_iso_intervals = style == ISO_INTERVALS;
+        self
+    }
+
+    pub(crate) fn has_iso_intervals(&self) -> bool {
+        self.time_zone.style.has_iso_intervals
     }
 
     /// The order of the fields in an ambiguous date.
@@ -149,7 +164,8 @@ impl fmt::Display for SessionFormat {
             style.date_output.prefix(),
             style.date_order.name(),
             style.extra_float_digits.unwrap_or(1)
-        )
+        )?;
+        if style.has_iso_intervals { write!(f, "\n{ISO_INTERVALS}") } else { Ok(()) }
     }
 }
 

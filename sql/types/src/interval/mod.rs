@@ -455,3 +455,33 @@ pub(crate) fn write(interval: IntervalMonthDayNano, out: &mut BytesMut) {
     let seconds = micros / MICROS_PER_SECOND;
     write_clock(seconds / 3600, seconds / 60 % 60, seconds % 60, micros % MICROS_PER_SECOND, out);
 }
+
+/// Writes an interval in the ISO 8601 format with designators: `P1Y2M3DT4H5M6.5S`.
+pub(crate) fn write_iso(interval: IntervalMonthDayNano, out: &mut BytesMut) {
+    let write_parts = |parts: &[(i64, u8)], out: &mut BytesMut| {
+        for (value, unit) in parts.iter().filter(|(value, _)| *value != 0) {
+            write_integer(*value, out);
+            out.put_u8(*unit);
+        }
+    };
+    let (months, days, micros) =
+        (i64::from(interval.months), i64::from(interval.days), micros(interval));
+    if (months, days, micros) == (0, 0, 0) {
+        return out.put_slice(b"PT0S");
+    }
+    out.put_u8(b'P');
+    write_parts(&[(months / 12, b'Y'), (months % 12, b'M'), (days, b'D')], out);
+    if micros == 0 {
+        return;
+    }
+    out.put_u8(b'T');
+    let (minutes, rest) =
+        (micros / (60 * MICROS_PER_SECOND), (micros % (60 * MICROS_PER_SECOND)).abs());
+    write_parts(&[(minutes / 60, b'H'), (minutes % 60, b'M')], out);
+    if rest != 0 {
+        let sign = if micros < 0 { "-" } else { "" };
+        let seconds = format!("{sign}{}.{:06}", rest / MICROS_PER_SECOND, rest % MICROS_PER_SECOND);
+        out.put_slice(seconds.trim_end_matches('0').trim_end_matches('.').as_bytes());
+        out.put_u8(b'S');
+    }
+}
