@@ -124,7 +124,8 @@ fn columns(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                     let generation = world.snapshot.generation(table.id, column.id);
                     let default =
                         world.column_expression(table, column).filter(|_| generation.is_none());
-                    let default = default.map(|default| world.default_text(default));
+                    let default =
+                        default.map(|default| world.column_expression_text(column, default));
                     let more = [
                         ("column_default", default.into()),
                         ("is_identity", yes_or_no(identity.is_some())),

@@ -32,6 +32,14 @@ impl CatalogState {
         default.or_else(|| self.snapshot.generation(table.id, column.id))
     }
 
+    /// The same as PostgreSQL shows it.
+    pub(super) fn column_expression_text(&self, column: &ColumnInfo, text: &str) -> String {
+        let expr = self.snapshot.expression(text).ok();
+        let constant =
+            expr.and_then(|it| super::viewdef::constant_default(self, &it, column.pg_type));
+        constant.unwrap_or_else(|| self.default_text(text))
+    }
+
     /// Whether a foreign key is initially deferred, if it is deferrable.
     pub(super) fn key_deferral(&self, table: &TableInfo, key: &ForeignKey) -> Option<bool> {
         self.snapshot.deferral(&Subject::constraint(table.id, &key.name))

@@ -306,7 +306,7 @@ fn defaults(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                     ("oid", default_oid(table, position).into()),
                     ("adrelid", table.oid().into()),
                     ("adnum", attribute_number(position)),
-                    ("adbin", world.default_text(default).into()),
+                    ("adbin", world.column_expression_text(column, default).into()),
                 ]));
             }
         }

@@ -13,9 +13,10 @@ mod query;
 mod text;
 mod typed;
 
+use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator, Value};
 use meridian_sql_catalog::ViewInfo;
 use meridian_sql_catalog::lookup::{functions_in, types_in};
-use meridian_sql_types::SessionFormat;
+use meridian_sql_types::{PgType, SessionFormat};
 
 use self::names::Names;
 use self::query::Reader;
@@ -32,6 +33,44 @@ pub(super) fn definition(world: &CatalogState, view: &ViewInfo, pretty: bool) ->
         Ok(parts) => format!("{};", text::write(&parts, pretty)),
         Err(Unknown) => format!(" {};", as_written::query(world, view)),
     }
+}
+
+/// A default that is a constant, with its type where PostgreSQL shows that.
+pub(super) fn constant_default(
+    world: &CatalogState,
+    default: &Expr,
+    column: PgType,
+) -> Option<String> {
+    let number = |digits: String| match digits.parse::<i64>() {
+        Ok(small) if i32::try_from(small).is_ok() => (digits, PgType::Int4),
+        Ok(_) => (digits, PgType::Int8),
+        Err(_) => (digits, PgType::UnboundedNumeric),
+    };
+    let literal =
+        |expr: &Expr| if let Expr::Value(it) = expr { Some(it.value.clone()) } else { None };
+    let (value, of) = match default {
+        Expr::Nested(inner) => return constant_default(world, inner, column),
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match literal(expr)? {
+            Value::Number(digits, _) => number(format!("-{digits}")),
+            _ => return None,
+        },
+        Expr::Cast { expr, data_type, .. } => {
+            (literal(expr)?.into_string()?, PgType::from_sql(data_type).ok()?)
+        }
+        Expr::TypedString(it) => {
+            (it.value.clone().into_string()?, PgType::from_sql(&it.data_type).ok()?)
+        }
+        other => match literal(other)? {
+            Value::Number(digits, _) => number(digits),
+            text => (text.into_string()?, column.without_modifier()),
+        },
+    };
+    if let PgType::Enum(_) = of {
+        return Some(format!("{}::{}", typed::quoted(&value), world.format_type(of.oid(), None)));
+    }
+    let zone = world.session.settings.get("timezone").map_or("UTC", String::as_str);
+    let formats = Formats { then: SessionFormat::default(), now: SessionFormat::parse(zone).ok()? };
+    Some(text::write(&typed::constant(Some(&value), of, &formats).ok()?.node.parts, false))
 }
 
 fn read(world: &CatalogState, view: &ViewInfo) -> Result<Vec<text::Part>, Unknown> {
