@@ -10,6 +10,7 @@
 //! | `pg_catalog.f(x)`, `a OPERATOR(pg_catalog.~) b` | `f(x)`, `a ~ b` |
 //! | `x COLLATE "C"`, or `pg_catalog.default` | `x`: every string is ordered by its bytes |
 //! | `x::regclass` (`regtype`, `regproc`, ...) | `regclassin(x)`, an object id |
+//! | `'{a,b}'::regclass[]` | an array of such object ids |
 //! | the same cast to text | `regclassout(regclassin(x))`, a name |
 //! | `ARRAY(SELECT x ...)` | `(SELECT array_agg(x) ...)`, empty for NULL |
 //! | `x = ANY('{a,b}')`, `x <> ALL('{a,b}')` | `x IN ('a', 'b')`, `x NOT IN ('a', 'b')` |
@@ -29,7 +30,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_parser::{build, fold};
-use meridian_sql_types::SqlError;
+use meridian_sql_types::{PgType, SqlError};
 
 use crate::system::pg_catalog::definition;
 
@@ -243,6 +244,18 @@ const OBJECT_NAMES: [(&str, &str, &str); 5] = [
 
 fn cast(expr: &mut Expr) {
     let Expr::Cast { expr: inner, data_type, .. } = expr else { return };
+    if let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type
+        && let Some(mut items) = build::list_literal(inner).filter(|it| !it.is_empty())
+        && PgType::from_sql(element)
+            .is_ok_and(|it| OBJECT_NAMES.iter().any(|(kind, ..)| *kind == it.typname()))
+    {
+        for item in &mut items {
+            *item = build::cast(build::take(item), element.as_ref().clone());
+            cast(item);
+        }
+        **inner = Expr::Array(ast::Array { elem: items, named: true });
+        return;
+    }
     let name = match data_type {
         ast::DataType::Regclass => Some("regclass".to_owned()),
         ast::DataType::Custom(name, _) => catalog_name(name),
