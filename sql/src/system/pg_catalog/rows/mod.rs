@@ -7,6 +7,7 @@ mod fixed;
 pub(crate) mod labels;
 pub(super) mod locks;
 pub(super) mod prepared;
+mod relation_statistics;
 mod roles;
 mod routines;
 mod statistics;
@@ -68,6 +69,14 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_settings" => fixed::settings,
         "pg_shadow" | "pg_user" => roles::users,
         "pg_shdescription" => fixed::shared_descriptions,
+        "pg_stat_all_indexes"
+        | "pg_stat_user_indexes"
+        | "pg_statio_all_indexes"
+        | "pg_statio_user_indexes" => relation_statistics::indexes,
+        "pg_stat_all_tables"
+        | "pg_stat_user_tables"
+        | "pg_statio_all_tables"
+        | "pg_statio_user_tables" => relation_statistics::tables,
         "pg_tables" => tables,
         "pg_tablespace" => fixed::tablespaces,
         "pg_type" => user_types::with_built_in,
