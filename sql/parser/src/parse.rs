@@ -275,6 +275,9 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         {
             Some(("a column list after SET NULL or SET DEFAULT", "Leave out the list."))
         }
+        [Token::LParen | Token::Comma, like, Token::Word(_)] if is(like, Keyword::LIKE) => {
+            Some(("CREATE TABLE LIKE", "List the columns."))
+        }
         [Token::RParen, Token::Period, Token::Mul] => {
             Some(("expanding a row with (...).*", "Name the columns, or write table.*."))
         }

@@ -9,8 +9,7 @@
 //! | `SELECT f(x)`, of a set | `SELECT unnest(f(x))` |
 
 use datafusion::sql::sqlparser::ast::{
-    self, AccessExpr, Expr, FunctionArg, FunctionArgExpr, Ident, SelectItem, TableAlias,
-    TableFactor,
+    self, AccessExpr, Expr, FunctionArg, FunctionArgExpr, SelectItem, TableAlias, TableFactor,
 };
 use meridian_sql_catalog::FunctionInfo;
 use meridian_sql_parser::{build, fold};
@@ -48,6 +47,17 @@ pub(super) fn complete(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
         let types = lists.iter().find(|it| it.len() == list.args.len());
         let parameters = types.ok_or_else(|| missing(&name))?.iter().map(|it| ("", *it, None));
         *expr = build::call(&name, arguments(scope, &name, parameters.collect(), &list.args)?);
+    } else if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(operand))] = list.args.as_slice()
+        && let Some(name) = built_in_name(&call.name).filter(|it| !scope.is_built_in(it))
+        && let Some(pg_type) =
+            PgType::from_text(&name).ok().filter(|it| it.typname() == name && !it.is_oid())
+        && call.over.is_none()
+        && call.filter.is_none()
+        && list.duplicate_treatment.is_none()
+    {
+        // As in PostgreSQL, the name of a type is a cast unless a function has it.
+        *expr = build::cast(operand.clone(), build::data_type(pg_type));
+        build::typed(expr);
     }
     Ok(())
 }
