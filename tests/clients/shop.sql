@@ -33,6 +33,15 @@ CREATE VIEW unpaid AS SELECT id, gross(total) AS due FROM purchase WHERE state <
 CREATE VIEW audit.big AS SELECT id FROM unpaid WHERE due > 10;
 CREATE VIEW buyers AS
   SELECT c.id, c."E-mail", count(*) FROM customer c JOIN purchase p ON p.customer = c.id GROUP BY c.id;
+CREATE FUNCTION audit.record() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO audit.note (line) VALUES (TG_ARGV[0] || NEW.id);
+  RETURN NULL;
+END $$;
+CREATE TRIGGER paid AFTER UPDATE OF state ON purchase FOR EACH ROW
+  WHEN (NEW.state = 'paid'::state) EXECUTE FUNCTION audit.record('it''s paid: ');
+CREATE TRIGGER idle AFTER INSERT ON customer EXECUTE FUNCTION audit.record();
+ALTER TABLE customer DISABLE TRIGGER idle;
 COMMENT ON TABLE customer IS 'People who buy';
 COMMENT ON COLUMN purchase.price IS 'Without tax';
 GRANT SELECT ON customer TO PUBLIC;

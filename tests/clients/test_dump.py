@@ -27,6 +27,8 @@ INSERT INTO customer ("E-mail") VALUES ('cy@example.com') RETURNING id;
 INSERT INTO purchase (customer, pieces) VALUES (3, 4) RETURNING *;
 CALL pay(100);
 SELECT state FROM purchase WHERE id = 100;
+SELECT line FROM audit.note WHERE at IS NULL ORDER BY 1;
+SELECT tgname, tgenabled, tgtype, tgattr FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1;
 """
 
 

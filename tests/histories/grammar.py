@@ -18,6 +18,7 @@ NAMES = {
     "domain": ("d1", "d2"),
     "function": ("f1", "f2"),
     "procedure": ("p1", "p2"),
+    "trigger": ("g1", "g2"),
     # Sessions act as a user. role_g is created and dropped; role_o owns objects.
     "user": ("role_a", "role_b"),
     "grantee": ("role_a", "role_a", "role_b", "role_g", "PUBLIC"),
@@ -439,6 +440,32 @@ KINDS = (
         "UPDATE <other table> SET a = r.k WHERE k = <key>; END LOOP; END'",
         "DO 'BEGIN ALTER TABLE <table> [ADD c int|DROP c]; [NULL|RAISE ''undo'']; "
         "EXCEPTION WHEN OTHERS THEN UPDATE <table> SET a = <n> WHERE k = <key>; END'",
+    ),
+    # No trigger's effect depends on the order of the rows.
+    kind(
+        "create_trigger_function",
+        "triggers",
+        "create",
+        "CREATE OR REPLACE FUNCTION public.<trigger>() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN "
+        "[NEW.a := NEW.a + <n>|IF NEW.k = <key> THEN RETURN NULL; END IF|IF OLD.k = <key> THEN "
+        "RAISE ''kept''; END IF|PERFORM count(*) FROM <table>|IF TG_WHEN = ''AFTER'' THEN UPDATE "
+        "<table> SET b = b + 1 WHERE k = <key>; END IF]; RETURN coalesce(NEW, OLD); END'",
+    ),
+    kind(
+        "create_trigger",
+        "triggers",
+        "create",
+        "CREATE [|OR REPLACE ]TRIGGER <trigger> [BEFORE|AFTER] [INSERT|UPDATE|UPDATE OF a|DELETE|"
+        "INSERT OR UPDATE OR DELETE] ON <table> FOR EACH [ROW|ROW|STATEMENT] "
+        "WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION public.<trigger>()",
+    ),
+    kind(
+        "change_trigger",
+        "triggers",
+        "change",
+        "DROP TRIGGER <if_exists><trigger> ON <table>",
+        "<alter> [ENABLE|DISABLE] TRIGGER [USER|<trigger>]",
+        "DROP FUNCTION <if_exists>public.<trigger><cascade>",
     ),
     kind("drop_procedure", "procedures", "change", "DROP PROCEDURE <if_exists><procedure>"),
     kind(

@@ -16,6 +16,7 @@ pub mod store;
 pub mod updatable;
 
 pub use changes::CatalogChanges;
+pub use meridian_sql_parser::statement::trigger::TriggerEvent;
 pub use model::access::{
     Access, BOOTSTRAP_ROLE, DATABASE_OWNER, DEFAULT_DATABASE, DatabaseInfo, EVERYONE, Grant,
     Securable,
@@ -36,6 +37,7 @@ pub use model::table::{
     CheckInfo, ColumnInfo, ForeignKey, IndexInfo, Interleaved, MAX_CHECKS, OnDelete,
     ReferentialAction, TableInfo, check_oid, relation_oid,
 };
+pub use model::trigger::{TriggerInfo, Triggers};
 pub use model::user_type::{Domain, TypeInfo, TypeValues};
 pub use model::verifier::Verifier;
 pub use model::view::{CheckOption, SourceColumn, ViewInfo, ViewSource};

@@ -240,7 +240,6 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         ["ATTACH", "PARTITION"],
         ["DEFAULT", "PRIVILEGES"],
         ["MATERIALIZED", "VIEW"],
-        ["CREATE", "TRIGGER"],
         ["CREATE", "RULE"],
         ["CURRENT", "OF"],
         ["BEGIN", "ATOMIC"],

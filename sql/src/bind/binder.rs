@@ -24,7 +24,7 @@ use super::table::{BoundTable, RowRules};
 use super::target::Target;
 use super::unbound::{Unbound, Verb};
 use super::update::assigned;
-use super::{Action, Bound, BoundKind, BoundWrite, Effects};
+use super::{Action, Bound, BoundKind, BoundWrite, Effects, Operation};
 use crate::error_mapping::sql_error;
 use crate::exec::rows::nullable;
 use crate::expr::Routine;
@@ -131,10 +131,17 @@ impl<'b> Binder<'b> {
         };
         let returning = self.returning(scope, target, clauses, &joined, &written)?;
         let written = nullable(&written);
+        let operations = match part.verb {
+            Verb::FillTable(..) | Verb::FillColumn(..) => Vec::new(),
+            _ if table.triggers.is_empty() => Vec::new(),
+            _ => Operation::all(&target.table, &action),
+        };
+        self.effects.needs_session |= !operations.is_empty();
         Ok(BoundKind::Write(Box::new(BoundWrite {
             table,
             source,
             action,
+            operations,
             rules,
             view_check,
             returning,

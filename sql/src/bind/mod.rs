@@ -21,6 +21,7 @@ mod row_locks;
 mod source;
 mod table;
 mod target;
+mod triggers;
 mod unbound;
 mod update;
 mod with;
@@ -29,6 +30,7 @@ pub(crate) use operand::{Operand, is_literal};
 pub(crate) use row_locks::RowLocks;
 pub(crate) use source::{Shape, Shown, Source};
 pub(crate) use table::{BoundTable, Check, Reference, RowEntries, RowRules};
+pub(crate) use triggers::{BoundTrigger, Operation};
 pub(crate) use unbound::Unbound;
 
 use std::collections::BTreeMap;
@@ -90,6 +92,8 @@ pub(crate) struct BoundWrite {
     /// the rows of a COPY.
     pub(crate) source: Option<Source>,
     pub(crate) action: Action,
+    /// What fires the table's triggers. It is empty if there are none, and for a schema change.
+    pub(crate) operations: Vec<Operation>,
     /// A deletion has no rules.
     pub(crate) rules: Arc<RowRules>,
     pub(crate) view_check: Option<ViewCheck>,
@@ -165,7 +169,15 @@ impl Bound {
         };
         self.effects.scans > 0
             || self.parts.iter().any(skips_conflicts)
+            || self.writes().any(|it| it.triggers().next().is_some())
             || self.effects.routines.iter().any(|it| it.is_function())
+    }
+
+    pub(crate) fn writes(&self) -> impl Iterator<Item = &BoundWrite> {
+        self.parts.iter().filter_map(|part| match &part.kind {
+            BoundKind::Write(write) => Some(write.as_ref()),
+            BoundKind::Query(_) => None,
+        })
     }
 
     /// See [`Part::subqueries`].

@@ -12,6 +12,7 @@ use meridian_sql_parser::build;
 use meridian_sql_types::row::RowCodec;
 use meridian_sql_types::{SqlError, SqlState};
 
+use super::BoundTrigger;
 use crate::expr::{Row, column_of};
 use crate::plan::cache::{CacheKey, Cached};
 use crate::plan::scalar::{Scalar, ScalarSyntax};
@@ -29,6 +30,8 @@ pub(crate) struct BoundTable {
     pub(crate) references: Vec<Arc<Reference>>,
     /// The ids of the columns that foreign keys refer to.
     pub(crate) referenced: Vec<u32>,
+    /// In the order in which they fire.
+    pub(crate) triggers: Vec<BoundTrigger>,
 }
 
 /// A row's entry in each index of its table.
@@ -42,12 +45,18 @@ impl BoundTable {
             let snapshot = &scope.snapshot;
             let indexes =
                 snapshot.indexes_of(table.id).map(|index| stored::entries(scope, table, index));
+            let triggers = snapshot.triggers(table.id);
+            let is_enforced = !triggers.skips_foreign_keys;
             let references = table
                 .foreign_keys
                 .iter()
+                .filter(|_| is_enforced)
                 .map(|key| Reference::new(snapshot, table, key).map(Arc::new));
-            let referenced: BTreeSet<_> =
-                snapshot.keys_to(table.id).flat_map(|(_, key)| &key.parent_columns).collect();
+            let referenced: BTreeSet<_> = snapshot
+                .keys_to(table.id)
+                .filter(|_| is_enforced)
+                .flat_map(|(_, key)| &key.parent_columns)
+                .collect();
             Ok(Self {
                 info: Arc::clone(table),
                 codec: codec::row_codec(table)?,
@@ -57,6 +66,10 @@ impl BoundTable {
                     .any(|it| snapshot.computed(it.id).is_some()),
                 references: references.collect::<Result<_, _>>()?,
                 referenced: referenced.into_iter().copied().collect(),
+                triggers: triggers
+                    .enabled()
+                    .map(|it| BoundTrigger::new(scope, table, it))
+                    .collect::<Result<_, _>>()?,
             })
         })
     }

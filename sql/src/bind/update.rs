@@ -117,8 +117,10 @@ impl Binder<'_> {
         joined: &[Column],
         is_truncate: bool,
     ) -> Result<Body, SqlError> {
-        let reads_keys =
-            clauses.returning.is_none() && table.indexes.is_empty() && table.referenced.is_empty();
+        let reads_keys = clauses.returning.is_none()
+            && table.indexes.is_empty()
+            && table.referenced.is_empty()
+            && table.triggers.is_empty();
         let items = match reads_keys {
             true => old_row(target, clauses, table.info.primary_key.iter().copied(), joined),
             false => old_row(target, clauses, 0..table.info.columns.len(), joined),

@@ -22,7 +22,7 @@ use super::StatementContext;
 use super::isolation::Snapshot;
 use crate::error_mapping::{is_of_the_server, txn_error};
 use crate::expr::routine::{Pending, no_session};
-use crate::expr::{Request, Routine};
+use crate::expr::{Request, Routine, TriggerCall};
 use crate::tablets::Transaction;
 use crate::tablets::sequences::Caller;
 
@@ -45,6 +45,12 @@ pub(crate) trait Host: Debug + Send + Sync {
         arguments: Vec<ScalarValue>,
     ) -> BoxFuture<'a, Result<ScalarValue, SqlError>>;
 
+    fn fire<'a>(
+        &'a self,
+        context: &'a mut StatementContext,
+        call: TriggerCall,
+    ) -> BoxFuture<'a, Result<ScalarValue, SqlError>>;
+
     /// Whether a user function may read or write tables.
     fn uses_tables(&self, context: &StatementContext, function: u64) -> Result<bool, SqlError>;
 }
@@ -54,6 +60,8 @@ pub(crate) trait Host: Debug + Send + Sync {
 pub(super) struct Frame {
     /// 0 for the statements of a client or a procedure.
     pub(super) depth: u32,
+    /// How many of those calls are triggers.
+    triggers: u32,
     /// In a function that is not volatile, the writes that its caller's queries see.
     pub(super) visible_writes: Option<OwnWrites>,
     /// In such a function, the snapshot of those queries below SERIALIZABLE.
@@ -159,10 +167,21 @@ impl StatementContext {
             }
             Request::Call(routine @ Routine::Function { volatile, .. }, arguments) => {
                 let (host, frame) = (host?, self.enter_function(requests, volatile).await?);
-                let caller = std::mem::replace(&mut self.frame, frame);
-                let watch = self.watch.take();
+                let caller = (std::mem::replace(&mut self.frame, frame), self.watch.take());
                 let result = host.call(self, routine, arguments).await;
-                (self.frame, self.watch) = (caller, watch);
+                (self.frame, self.watch) = caller;
+                result
+            }
+            Request::Fire(call) => {
+                let catalog = self.catalog();
+                let volatile = catalog
+                    .function_by_id(call.trigger.function)
+                    .is_none_or(|it| it.traits.volatility == 'v');
+                let (host, mut frame) = (host?, self.enter_function(requests, volatile).await?);
+                frame.triggers += 1;
+                let caller = (std::mem::replace(&mut self.frame, frame), self.watch.take());
+                let result = host.fire(self, *call).await;
+                (self.frame, self.watch) = caller;
                 result
             }
             Request::Call(routine, arguments) => {
@@ -208,7 +227,14 @@ impl StatementContext {
         }
         let snapshot = requests.snapshot.filter(|_| !is_volatile).map(|it| it.at);
         let is_in_write = self.frame.is_in_write || !requests.is_query;
-        Ok(Frame { depth: self.frame.depth + 1, visible_writes, snapshot, is_in_write, age: None })
+        Ok(Frame {
+            depth: self.frame.depth + 1,
+            triggers: self.frame.triggers,
+            visible_writes,
+            snapshot,
+            is_in_write,
+            age: None,
+        })
     }
 
     /// Refuses a schema change below a write, which would go on without a new index or constraint.
@@ -259,6 +285,11 @@ impl StatementContext {
         let generation = self.catalog().sequence_generation(sequence.id);
         let (tablets, caller) = (self.tablets().as_ref(), self.sequence_caller());
         self.resources.sequences.reserve(tablets, caller, (sequence, generation), count).await
+    }
+
+    /// `pg_trigger_depth()`.
+    pub(crate) fn trigger_depth(&self) -> u32 {
+        self.frame.triggers
     }
 
     /// How often the session has called user functions.

@@ -25,7 +25,7 @@ use super::dependents::{Dependents, Thing, indexes_with, sequences_of};
 use super::foreign_keys::NewReference;
 use super::{
     altered, change_table, check_name, choose_name, column_type, constraints, drop, lock_rows,
-    new_id, properties, reference, rename, sequence, stored_text, transaction, view,
+    new_id, properties, reference, rename, sequence, stored_text, transaction, trigger, view,
 };
 use crate::bind::Unbound;
 use crate::context::StatementContext;
@@ -107,6 +107,18 @@ async fn apply(
         AlterTableOperation::DropConstraint { if_exists, name, drop_behavior } => {
             let cascade = *drop_behavior == Some(ast::DropBehavior::Cascade);
             return constraints::drop(context, table, &fold(name), *if_exists, cascade).await;
+        }
+        AlterTableOperation::EnableTrigger { name } => {
+            trigger::set_enabled(context, table, name, 'O').await?;
+        }
+        AlterTableOperation::EnableAlwaysTrigger { name } => {
+            trigger::set_enabled(context, table, name, 'A').await?;
+        }
+        AlterTableOperation::EnableReplicaTrigger { name } => {
+            trigger::set_enabled(context, table, name, 'R').await?;
+        }
+        AlterTableOperation::DisableTrigger { name } => {
+            trigger::set_enabled(context, table, name, 'D').await?;
         }
         other => {
             let message = format!("ALTER TABLE ... {other} is not supported");
@@ -404,6 +416,7 @@ async fn rename_column(
             properties::change(context, &*txn, key.clone(), Some(new))?;
         }
     }
+    trigger::rename_column(context, table.id, &from, &to)?;
     change_column(context, &table, position, |column| column.name.clone_from(&to)).await
 }
 

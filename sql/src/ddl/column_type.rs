@@ -130,6 +130,16 @@ fn check_unused(scope: &Scope, table: &TableInfo, position: usize) -> Result<(),
         return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule")
             .detail(detail));
     }
+    if let Some(trigger) = super::trigger::using_column(&scope.snapshot, table, column.id).first() {
+        let detail = format!(
+            "trigger {} on table {} depends on column \"{}\"",
+            trigger.name, table.name, column.name
+        );
+        return Err(SqlError::unsupported(
+            "cannot alter type of a column used in a trigger definition",
+        )
+        .detail(detail));
+    }
     if scope
         .snapshot
         .generated(table.id)

@@ -11,14 +11,15 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::lookup::{functions_in, types_in};
 use meridian_sql_catalog::{
-    CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TypeInfo,
-    ViewInfo, relation_oid,
+    CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TriggerInfo,
+    TypeInfo, ViewInfo, relation_oid,
 };
 use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
+use super::trigger::using_column;
 use crate::bind::defaults::next_of;
 use crate::plan::Scope;
 use crate::sequence_references;
@@ -39,6 +40,7 @@ pub(super) enum Thing {
     Type(TypeInfo),
     Function(FunctionInfo),
     Procedure(Arc<ProcedureInfo>),
+    Trigger(Arc<TableInfo>, TriggerInfo),
 }
 
 /// What is to go, and what depends on it.
@@ -59,6 +61,7 @@ impl Thing {
             Self::Type(own) => (own.id, 0),
             Self::Function(own) => (own.routine.id, 0),
             Self::Procedure(own) => (own.id, 0),
+            Self::Trigger(_, own) => (own.id, 0),
             Self::Table(table) => (table.id, 0),
             Self::Column(table, id) => (table.id, *id),
             Self::Key(table, name) => {
@@ -90,6 +93,7 @@ impl Thing {
                 format!("index {}", scope.shown_name(&own.schema, &own.name))
             }
             Self::Table(own) => table(own),
+            Self::Trigger(on, own) => format!("trigger {} on {}", own.name, table(on)),
             Self::Column(own, id) => format!("column {} of {}", column(own, *id), table(own)),
             Self::Key(own, name) => format!("constraint {name} on {}", table(own)),
             Self::Default(own, id) => {
@@ -103,9 +107,10 @@ impl Thing {
     /// The table that takes it along when it goes.
     fn owner(&self) -> Option<u64> {
         match self {
-            Self::Key(table, _) | Self::Default(table, _) | Self::Column(table, _) => {
-                Some(table.id)
-            }
+            Self::Key(table, _)
+            | Self::Default(table, _)
+            | Self::Column(table, _)
+            | Self::Trigger(table, _) => Some(table.id),
             Self::Table(index) => index.index.map(|index| index.table),
             Self::Sequence(sequence) => sequence.owner.map(|(table, ..)| table),
             _ => None,
@@ -156,6 +161,11 @@ impl Thing {
                     .chain(defaults.filter(|default| default.id() != own_default))
                     .chain(views(table.id, Some(*id)))
                     .chain(generated)
+                    .chain(
+                        using_column(snapshot, table, *id)
+                            .into_iter()
+                            .map(|it| Self::Trigger(Arc::clone(table), it)),
+                    )
                     .collect()
             }
             Self::View(view) => views(view.id, None).collect(),
@@ -163,10 +173,14 @@ impl Thing {
             &Self::Type(TypeInfo { id, .. }) => snapshot.search(move |all| users_of_type(all, id)),
             Self::Function(own) => {
                 let own = own.clone();
-                snapshot
-                    .search(move |all| views_calling(all, &own).cloned().map(Self::View).collect())
+                snapshot.search(move |all| {
+                    let triggers = triggers_where(all, |it| it.function == own.routine.id);
+                    views_calling(all, &own).cloned().map(Self::View).chain(triggers).collect()
+                })
             }
-            Self::Key(..) | Self::Default(..) | Self::Procedure(_) => Vec::new(),
+            Self::Key(..) | Self::Default(..) | Self::Procedure(_) | Self::Trigger(..) => {
+                Vec::new()
+            }
         }
     }
 }
@@ -242,6 +256,18 @@ fn views_calling<'s>(
     })
 }
 
+fn triggers_where(
+    snapshot: &CatalogSnapshot,
+    is_wanted: impl Fn(&TriggerInfo) -> bool,
+) -> Vec<Thing> {
+    let mut found = Vec::new();
+    for table in snapshot.tables() {
+        let own = snapshot.triggers(table.id).all.into_iter().filter(&is_wanted);
+        found.extend(own.map(|it| Thing::Trigger(Arc::clone(table), it)));
+    }
+    found
+}
+
 /// What has a type, or has a cast to it.
 fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
     let names_it = |text: &str| {
@@ -264,6 +290,7 @@ fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
         snapshot.computed(index.id).into_iter().flat_map(of_index).any(names_it)
     };
     found.extend(snapshot.indexes().iter().filter(computes).cloned().map(Thing::Table));
+    found.extend(triggers_where(snapshot, |it| it.condition.as_deref().is_some_and(names_it)));
     let is_it = |it: PgType| it.oid() == relation_oid(id);
     let takes_it = |routine: &ProcedureInfo| routine.arguments.iter().any(|it| is_it(it.pg_type));
     let functions = snapshot.functions().filter(|it| is_it(it.returns) || takes_it(&it.routine));

@@ -183,6 +183,11 @@ pub(super) async fn take_all(
     for (old, new) in all.changed() {
         change_table(context, txn, &old, new).await?;
     }
+    for thing in all.all() {
+        if let Thing::Trigger(table, own) = thing {
+            super::trigger::remove(context, table.id, &own.name).await?;
+        }
+    }
     view::take_away(context, txn, &all.views().cloned().collect::<Vec<_>>()).await?;
     take_away(context, txn, &snapshot, &tables).await?;
     let sequences: Vec<_> = all.sequences().cloned().collect();

@@ -99,6 +99,9 @@ impl NewReference<'_> {
     ) -> Result<ForeignKey, SqlError> {
         let key = self.resolve(&context.catalog(), table, parent)?;
         check_types(table, parent, &key)?;
+        for own in [&*table, parent] {
+            super::trigger::require_enforced_keys(&context.catalog(), own)?;
+        }
         add(table, key.clone())?;
         if let Some(deferred) = deferral(self.key.characteristics) {
             properties::set(

@@ -49,6 +49,14 @@ pub(super) async fn create(
         traits: new.traits,
     };
     check_outputs(&function, result)?;
+    if result.is_trigger && (new.traits.is_sql || !new.arguments.is_empty()) {
+        let message = if new.traits.is_sql {
+            "SQL functions cannot return type trigger"
+        } else {
+            "trigger functions cannot have declared arguments"
+        };
+        return Err(SqlError::new(SqlState::INVALID_FUNCTION_DEFINITION, message));
+    }
     if let Some(Property::Function(old)) =
         properties::lock(context, &*txn, &key(&function), Mode::Update).await?
     {
@@ -65,7 +73,7 @@ pub(super) async fn create(
     }
     properties::change(context, &*txn, key(&function), Some(Property::Function(function.clone())))?;
     if context.settings().is_on("check_function_bodies") {
-        read_function(&context.scope(), &function)?;
+        read_function(&context.scope(), &function, None)?;
     }
     Ok(())
 }
@@ -120,7 +128,8 @@ fn check_replaced(
     (new, new_result): (&FunctionInfo, FunctionResult),
     or_replace: bool,
 ) -> Result<(), SqlError> {
-    let inputs = |it: &FunctionInfo| Vec::from_iter(it.routine.inputs().map(|it| it.pg_type.oid()));
+    let inputs =
+        |it: &FunctionInfo| it.routine.inputs().map(|it| it.pg_type.oid()).collect::<Vec<_>>();
     if inputs(old) != inputs(new) {
         return Err(SqlError::unsupported("overloading a function is not supported")
             .detail(format!("Function {} exists.", old.routine.signature())));
@@ -132,8 +141,8 @@ fn check_replaced(
     }
     let returned = |it: &FunctionInfo, result: FunctionResult| {
         let columns = it.routine.results().filter(|_| it.returns == PgType::Record);
-        let columns = Vec::from_iter(columns.map(|it| (it.name.clone(), it.pg_type.oid())));
-        (it.returns.oid(), columns, result.is_set, result.row_type)
+        let columns: Vec<_> = columns.map(|it| (it.name.clone(), it.pg_type.oid())).collect();
+        (it.returns.oid(), columns, result.is_set, result.is_trigger, result.row_type)
     };
     if returned(old, old_result) != returned(new, new_result) {
         let hint = format!("Use DROP FUNCTION {} first.", old.routine.signature());

@@ -69,6 +69,7 @@ mod stored_text;
 mod table_locks;
 pub(crate) mod temporary;
 mod transaction_statements;
+mod trigger;
 mod truncate;
 mod user_types;
 mod view;

@@ -10,7 +10,7 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 use super::dependents::{Dependents, Thing};
 use super::{
     access, alter_sequence, database, drop, function, is_missing, layout, rename, roles,
-    transaction, user_types,
+    transaction, trigger, user_types,
 };
 use crate::context::StatementContext;
 
@@ -84,6 +84,20 @@ pub(super) async fn run_command(
                 (true, matches!(command, Command::CreateTableFunction(_)));
             function::create(context, new, result).await
         }
+        Command::CreateTriggerFunction(new) => {
+            let mut result = FunctionResult::default();
+            result.is_trigger = true;
+            function::create(context, new, result).await
+        }
+        Command::CreateTrigger(new) => trigger::create(context, new).await,
+        Command::RenameTrigger(name, to) => trigger::rename(context, name, to).await,
+        Command::DropTrigger(name, if_exists) => match trigger::drop(context, name).await {
+            Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_OBJECT => {
+                skip(context, &error);
+                Ok(())
+            }
+            done => skipping(context, *if_exists, done),
+        },
         other => Err(SqlError::internal(format!("{} is no schema change", other.tag()))),
     }
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, ComputedIndex};
 use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
-use meridian_sql_parser::{build, quote_identifier};
+use meridian_sql_parser::{build, fold, quote_identifier};
 
 use crate::plan::frozen::expression_text;
 
@@ -28,7 +28,15 @@ pub(super) fn rename(snapshot: &CatalogSnapshot, text: &mut String, from: &str, 
     let to = if quote_identifier(to) == to { ast::Ident::new(to) } else { build::quoted(to) };
     let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         if build::column_name(expr).is_some_and(|name| name == from) {
-            *expr = ast::Expr::Identifier(to.clone());
+            *expr = match &*expr {
+                // The condition of a trigger has two rows.
+                ast::Expr::CompoundIdentifier(path)
+                    if matches!(fold(&path[0]).as_str(), "old" | "new") =>
+                {
+                    ast::Expr::CompoundIdentifier(vec![path[0].clone(), to.clone()])
+                }
+                _ => ast::Expr::Identifier(to.clone()),
+            };
         }
         ControlFlow::Continue(())
     });

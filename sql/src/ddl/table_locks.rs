@@ -68,7 +68,11 @@ fn of_statement(statement: &ast::Statement) -> Option<(&ObjectName, TableMode)> 
     let mode_of = |operation: &AlterTableOperation| match operation {
         AlterTableOperation::AddConstraint {
             constraint: TableConstraint::ForeignKey(_), ..
-        } => ShareRowExclusive,
+        }
+        | AlterTableOperation::EnableTrigger { .. }
+        | AlterTableOperation::EnableAlwaysTrigger { .. }
+        | AlterTableOperation::EnableReplicaTrigger { .. }
+        | AlterTableOperation::DisableTrigger { .. } => ShareRowExclusive,
         AlterTableOperation::ValidateConstraint { .. } => ShareUpdateExclusive,
         _ => AccessExclusive,
     };

@@ -35,9 +35,6 @@ pub(super) async fn truncate(
         context.scope().require(table.id, "D")?;
         table_locks::lock(context, table, TableMode::AccessExclusive).await?;
     }
-    for table in &tables {
-        write::count(context, Unbound::truncate(&full_name(table)), &Parameters::default()).await?;
-    }
     if matches!(truncate.identity, Some(ast::TruncateIdentityOption::Restart)) {
         for table in &tables {
             let owned: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
@@ -45,6 +42,10 @@ pub(super) async fn truncate(
                 restart(context, &sequence, sequence.start)?;
             }
         }
+    }
+    // An AFTER trigger takes its numbers from the restarted sequences.
+    for table in &tables {
+        write::count(context, Unbound::truncate(&full_name(table)), &Parameters::default()).await?;
     }
     for notice in notices {
         context.notice(notice);

@@ -19,6 +19,7 @@ use meridian_sql_types::PgType::{Bool, Float8, Int4, Int8, Text, Unknown, Void};
 use meridian_sql_types::error::external;
 use meridian_sql_types::{BaseType, PgType, SqlError};
 
+use super::TriggerCall;
 use super::result_shape::{ListCall, ResultShape};
 use crate::tablets::advisory_locks::Hold;
 use crate::tree::Tree;
@@ -47,6 +48,7 @@ pub(crate) enum Routine {
     CancelBackend,
     TerminateBackend,
     ClearSnapshot,
+    TriggerDepth,
 }
 
 /// The parameter lists of a built-in routine. `Unknown` accepts any type.
@@ -76,6 +78,7 @@ impl Routine {
                 (Self::TerminateBackend, &[&[Int4], &[Int4, Int8]], Bool)
             }
             ("pg_stat_clear_snapshot", _) => (Self::ClearSnapshot, &[&[]], Void),
+            ("pg_trigger_depth", _) => (Self::TriggerDepth, &[&[]], Int4),
             ("pg_advisory_unlock_all", _) => (Self::UnlockAll, &[&[]], Void),
             (_, "pg_advisory_lock" | "pg_advisory_xact_lock") => (Self::Lock(hold), KEYS, Void),
             (_, "pg_try_advisory_lock" | "pg_try_advisory_xact_lock") => {
@@ -208,6 +211,8 @@ pub(crate) fn no_session() -> SqlError {
 #[derive(Debug)]
 pub(crate) enum Request {
     Call(Routine, Vec<ScalarValue>),
+    /// Runs a trigger's function. The answer is the row that it returns, or NULL.
+    Fire(Box<TriggerCall>),
     /// Reserves at least `count` more values of a sequence.
     Reserve {
         sequence: Arc<SequenceInfo>,
@@ -243,7 +248,10 @@ impl Routines {
 
     pub(crate) async fn ask(&self, request: Request) -> Result<ScalarValue, SqlError> {
         let (reply, answer) = oneshot::channel();
-        if matches!(request, Request::Call(Routine::Function { .. } | Routine::SetConfig, _)) {
+        if matches!(
+            request,
+            Request::Fire(_) | Request::Call(Routine::Function { .. } | Routine::SetConfig, _)
+        ) {
             self.needs_block.store(true, Ordering::Relaxed);
         }
         let sender = self.sender.as_ref().ok_or_else(no_session)?;

@@ -9,13 +9,14 @@ use datafusion::common::DFSchema;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast::{self, DataType, TimezoneInfo, Value};
-use meridian_sql_catalog::codec;
+use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_parser::build;
 use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_types::{BaseType, PgType, SqlError, text};
 
 use super::Scope;
 use super::analyze::cast;
+use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::tree::Tree;
 
@@ -27,6 +28,23 @@ impl Scope {
         columns: &DFSchema,
     ) -> Result<String, SqlError> {
         self.frozen(expr, columns).map(expression_text)
+    }
+
+    /// The stored text of a trigger's WHEN, whose columns keep their qualifiers.
+    pub(crate) fn stored_condition(
+        &self,
+        expr: &ast::Expr,
+        table: &TableInfo,
+    ) -> Result<String, SqlError> {
+        if self.routines_in(expr).iter().any(|it| *it != Routine::TriggerDepth) {
+            return Err(SqlError::unsupported(
+                "a user function in the WHEN condition of a trigger is not supported",
+            ));
+        }
+        let row = |alias| DFSchema::try_from_qualified_schema(alias, &codec::schema(table));
+        let both =
+            row("old").and_then(|old| old.join(&row("new")?)).map_err(|error| sql_error(&error))?;
+        Ok(expression_text(self.freeze_all(expr.clone(), &both)))
     }
 
     /// The expression that [`Self::stored_text`] prints.
@@ -43,10 +61,17 @@ impl Scope {
         }
         let mut expr = expr.clone();
         let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
+            if let ast::Expr::CompoundIdentifier(path) = expr {
+                *expr = ast::Expr::Identifier(path[path.len() - 1].clone());
+            }
+            ControlFlow::Continue(())
+        });
+        Ok(self.freeze_all(expr, columns))
+    }
+
+    fn freeze_all(&self, mut expr: ast::Expr, columns: &DFSchema) -> ast::Expr {
+        let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
             match expr {
-                ast::Expr::CompoundIdentifier(path) => {
-                    *expr = ast::Expr::Identifier(path[path.len() - 1].clone());
-                }
                 ast::Expr::TypedString(typed) => {
                     if let Ok(pg_type) = PgType::from_sql(&typed.data_type) {
                         self.freeze(&mut typed.value.value, pg_type);
@@ -65,7 +90,7 @@ impl Scope {
             ControlFlow::Continue(())
         });
         self.freeze_untyped(&mut expr, columns);
-        Ok(expr)
+        expr
     }
 
     /// Respells an expression that is only a literal, for a value of this type.
@@ -135,13 +160,16 @@ impl Scope {
     }
 }
 
-/// The text of an expression whose columns have no qualifiers. sqlparser does not escape a double quote
+/// The text of an expression. sqlparser does not escape a double quote
 /// in a name if it follows another one or a backslash, but leaves escaped ones as they are.
 pub(crate) fn expression_text(mut expr: ast::Expr) -> String {
     let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
-        if let ast::Expr::Identifier(name) = expr
-            && name.quote_style.is_some()
-        {
+        let names = match expr {
+            ast::Expr::Identifier(name) => std::slice::from_mut(name),
+            ast::Expr::CompoundIdentifier(path) => path.as_mut_slice(),
+            _ => &mut [],
+        };
+        for name in names.iter_mut().filter(|it| it.quote_style.is_some()) {
             name.value = name.value.replace('"', "\"\"");
         }
         ControlFlow::Continue(())

@@ -89,7 +89,8 @@ impl Parameters {
     /// The types that a statement is bound for.
     pub(crate) fn planned_types(&self) -> Vec<ParameterType> {
         let planned = |(pg_type, value): (&PgType, &ScalarValue)| {
-            (*pg_type, if value.is_null() { pg_type.arrow_type() } else { value.data_type() })
+            let is_untyped = value.is_null() && !matches!(value, ScalarValue::Struct(_));
+            (*pg_type, if is_untyped { pg_type.arrow_type() } else { value.data_type() })
         };
         self.types.iter().zip(&self.values).map(planned).collect()
     }

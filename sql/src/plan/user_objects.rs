@@ -51,6 +51,11 @@ impl Scope {
         if self.row_type(data_type).is_some() {
             return refuse("a row type as a parameter or as a column");
         }
+        if let DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type
+            && self.row_type(element).is_some()
+        {
+            return refuse("an array of a row type");
+        }
         self.type_named(data_type)
     }
 

@@ -104,6 +104,9 @@ impl Program {
         for name in &self.relations {
             let name = object_name_to_table_reference(name.clone(), true).ok();
             let Some(table) = name.and_then(|name| scope.table_named(&name)) else { return false };
+            if scope.snapshot.triggers(table.id).enabled().next().is_some() {
+                return false;
+            }
             floats |= table.columns.iter().any(|column| is_float(column.pg_type));
         }
         !(unlisted || floats && sums)

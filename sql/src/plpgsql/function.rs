@@ -1,4 +1,4 @@
-//! Calls a user function.
+//! Calls a user function, from an expression or as a trigger.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use meridian_sql_types::{SqlError, SqlState};
 use super::interpreter::{Results, Run, null};
 use super::program::Program;
 use super::{Executor, read_function};
+use crate::expr::TriggerCall;
 use crate::expr::result_shape::{ListCall, ResultShape};
 use crate::plan::Scope;
 use crate::plan::cache::CacheKey;
@@ -21,7 +22,9 @@ fn function(scope: &Scope, id: u64) -> Result<&FunctionInfo, SqlError> {
 }
 
 fn program(scope: &Scope, function: &FunctionInfo) -> Result<Arc<Program>, SqlError> {
-    scope.cached(CacheKey::of_object(scope, function.routine.id), || read_function(scope, function))
+    scope.cached(CacheKey::of_object(scope, function.routine.id), || {
+        read_function(scope, function, None)
+    })
 }
 
 /// Whether a function may read or write tables.
@@ -40,6 +43,9 @@ pub(crate) async fn call_function(
     let scope = executor.context().scope();
     let function = function(&scope, id)?;
     scope.require_execute(id, ("function", &function.routine.name))?;
+    if scope.snapshot.function_result(id).is_trigger {
+        return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
+    }
     let (routine, inputs) = (&function.routine, function.routine.inputs().count());
     let list_call = match arguments.get(inputs..) {
         Some([]) => None,
@@ -62,4 +68,17 @@ pub(crate) async fn call_function(
         results = Run::new(&program, arguments)?.function(executor, function, results).await?;
     }
     results.into_value(list_call.as_ref())
+}
+
+/// Runs a trigger's function. As in PostgreSQL, only the creator of the trigger has needed EXECUTE on it.
+pub(crate) async fn fire(
+    executor: &mut dyn Executor,
+    call: TriggerCall,
+) -> Result<ScalarValue, SqlError> {
+    let scope = executor.context().scope();
+    let function = function(&scope, call.trigger.function)?;
+    let key =
+        CacheKey::new(&scope, format!("{} on {}", function.routine.id, call.table.id), Vec::new());
+    let program = scope.cached(key, || read_function(&scope, function, Some(&call.table)))?;
+    Run::new(&program, Vec::new())?.trigger(executor, call).await
 }

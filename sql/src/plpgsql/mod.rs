@@ -40,7 +40,7 @@ mod reexecution;
 mod routing;
 
 pub(crate) use call::{call, describe, run_block};
-pub(crate) use function::{call_function, uses_tables};
+pub(crate) use function::{call_function, fire, uses_tables};
 pub(crate) use reexecution::{SentNotice, reexecute};
 pub(crate) use routing::{needs_gateway, route};
 
@@ -49,7 +49,7 @@ use std::sync::Arc;
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{FunctionInfo, PUBLIC, ProcedureInfo};
+use meridian_sql_catalog::{FunctionInfo, PUBLIC, ProcedureInfo, TableInfo};
 use meridian_sql_parser::{Kind, Statement, fold};
 use meridian_sql_types::{PgType, SqlError};
 
@@ -68,12 +68,16 @@ impl Cached for Program {}
 /// # Errors
 /// `42601`, `0A000` and others for what is wrong with it.
 pub(crate) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, SqlError> {
-    parser::read(scope, procedure, None).map_err(without_position)
+    parser::read(scope, procedure, None, None).map_err(without_position)
 }
 
-/// Reads a function's text.
-pub(crate) fn read_function(scope: &Scope, function: &FunctionInfo) -> Result<Program, SqlError> {
-    parser::read(scope, &function.routine, Some(function)).map_err(without_position)
+/// Reads a function's text. That of a trigger function can run only if it is read for a table.
+pub(crate) fn read_function(
+    scope: &Scope,
+    function: &FunctionInfo,
+    table: Option<&TableInfo>,
+) -> Result<Program, SqlError> {
+    parser::read(scope, &function.routine, Some(function), table).map_err(without_position)
 }
 
 /// A position in a routine's text would be taken for one in the client's statement.

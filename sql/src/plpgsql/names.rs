@@ -301,7 +301,7 @@ impl<'n> Names<'n> {
     /// The fields that `name.*` stands for, if the name is that of a row variable.
     fn expanded(&self, name: &ast::ObjectName) -> Result<Option<Vec<ast::Expr>>, SqlError> {
         let idents: Vec<_> = name.0.iter().filter_map(|it| it.as_ident().cloned()).collect();
-        let found = find(self.frames, self.variables, &Vec::from_iter(idents.iter().map(fold)));
+        let found = find(self.frames, self.variables, &idents.iter().map(fold).collect::<Vec<_>>());
         let is_table = idents
             .last()
             .is_some_and(|name| self.levels.iter().any(|it| it.visible.contains(&fold(name))));
@@ -363,7 +363,8 @@ impl<'n> Names<'n> {
         use ast::FunctionArg::Unnamed;
         let whole = |name: &ast::ObjectName| {
             let path: Vec<_> = name.0.iter().filter_map(|it| it.as_ident().cloned()).collect();
-            let found = find(self.frames, self.variables, &Vec::from_iter(path.iter().map(fold)))?;
+            let found =
+                find(self.frames, self.variables, &path.iter().map(fold).collect::<Vec<_>>())?;
             let is_row = found.field.is_none()
                 && !matches!(self.variables[found.variable].kind, Kind::Of(_));
             let is_table =

@@ -16,6 +16,7 @@ use crate::prepared::Prepared;
 
 /// A function, procedure or DO block, ready to run.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Program {
     /// What errors call it.
     pub(super) signature: String,

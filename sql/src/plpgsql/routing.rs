@@ -109,6 +109,7 @@ fn is_portable(scope: &Scope, name: &ast::ObjectName) -> bool {
         let has_plain_default =
             |at| default_of(scope, table, at).is_ok_and(|it| !it.needs_session());
         if !((0..table.columns.len()).all(has_plain_default)
+            && snapshot.triggers(id).enabled().next().is_none()
             && RowRules::of(scope, table).is_ok_and(|rules| !rules.needs_session()))
         {
             return false;

@@ -417,6 +417,9 @@ impl Visitor for Wanted {
                 matches!(&path[..], [table, _] if self.names.contains(&fold(table)))
             }
             Expr::Identifier(name) => self.names.contains(&fold(name)),
+            Expr::QualifiedWildcard(name, _) => {
+                last(name).is_some_and(|name| self.names.contains(&fold(name)))
+            }
             Expr::Function(call) => whole_rows(call).any(|name| self.names.contains(&fold(name))),
             _ => false,
         };
@@ -572,6 +575,11 @@ impl VisitorMut for Whole<'_, '_> {
                 if !self.is_hidden(&fold(name))
                     && let Some(record) = self.record(name)
                 {
+                    *expr = record;
+                }
+            }
+            Expr::QualifiedWildcard(name, _) => {
+                if let Some(record) = last(name).and_then(|name| self.record(name)) {
                     *expr = record;
                 }
             }

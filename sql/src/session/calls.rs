@@ -18,7 +18,7 @@ use super::holdings::HoldingsSlot;
 use super::nested::Nested;
 use crate::activity::{Signal, WaitEvent};
 use crate::context::{Host, StatementContext};
-use crate::expr::Routine;
+use crate::expr::{Routine, TriggerCall};
 use crate::plan::Scope;
 use crate::plpgsql;
 use crate::tablets::advisory_locks::Hold;
@@ -52,6 +52,14 @@ impl Host for SessionHost {
             }
             _ => Box::pin(async move { self.built_in(context, routine, &arguments).await }),
         }
+    }
+
+    fn fire<'a>(
+        &'a self,
+        context: &'a mut StatementContext,
+        call: TriggerCall,
+    ) -> BoxFuture<'a, Result<ScalarValue, SqlError>> {
+        Box::pin(async move { plpgsql::fire(&mut Nested { context, host: self }, call).await })
     }
 
     fn uses_tables(&self, context: &StatementContext, function: u64) -> Result<bool, SqlError> {
@@ -109,6 +117,7 @@ impl SessionHost {
                 context.observer.forget();
                 Ok(void())
             }
+            (Routine::TriggerDepth, []) => Ok(context.trigger_depth().cast_signed().into()),
             (Routine::ClearSnapshot, []) => {
                 context.observer.forget();
                 Ok(void())

@@ -41,6 +41,7 @@ const MANY: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct CopyIn {
     rows: Copied,
+    progress: write::CopyProgress,
     reader: AnyReader,
     /// The size of what is gathered.
     bytes: usize,
@@ -75,11 +76,11 @@ impl CopyIn {
                     self.bytes += row.size();
                     self.rows.rows.push(row);
                 }
-                Ok(None) if all => return self.flush(session).await,
+                Ok(None) if all => return self.flush(session, true).await,
                 Ok(None) => return Ok(()),
                 Err(error) => {
                     // What came before may be wrong, too.
-                    self.flush(session).await?;
+                    self.flush(session, false).await?;
                     let place = error.context.clone();
                     let place =
                         place.map(|place| format!("COPY {}, {place}", self.rows.table_name()));
@@ -94,23 +95,27 @@ impl CopyIn {
                 None => GROUP,
             };
             if self.rows.rows.len() >= rows || self.bytes >= bytes {
-                self.flush(session).await?;
+                self.flush(session, false).await?;
             }
         }
     }
 
     /// Adds what is gathered.
-    async fn flush(&mut self, session: &mut Session) -> Result<(), SqlError> {
-        if self.rows.rows.is_empty() {
+    async fn flush(&mut self, session: &mut Session, is_last: bool) -> Result<(), SqlError> {
+        // Triggers may be due after the last row. Each batch is a statement of its own.
+        if self.rows.rows.is_empty() && (!is_last || self.batch.is_some()) {
             return Ok(());
         }
+        self.progress.continues = !is_last && self.batch.is_none();
         let _busy = session.context.client().map(ClientSession::busy);
         let explain = session.context.conflict_explainer();
         if self.batch.is_none() && self.taken >= MANY && !self.locked {
             write::lock_copied(&session.context, &self.rows).await.map_err(&explain)?;
             self.locked = true;
         }
-        let added = write::copy(&mut session.context, &self.rows, self.batch.is_some()).await;
+        let added =
+            write::copy(&mut session.context, &self.rows, &self.progress, self.batch.is_some())
+                .await;
         self.count += added.map_err(|error| self.so_far(explain(error)))?;
         self.taken += self.rows.rows.len() as u64;
         self.rows.rows.clear();
@@ -169,8 +174,9 @@ impl<'a> Copy<'a> {
         };
         let (table, columns) = (table.clone(), columns.clone());
         let rows = Copied { table, columns, names, filter, rows: Vec::new() };
-        let (bytes, count, taken, locked) = Default::default();
-        session.copying = Some(CopyIn { rows, reader, bytes, count, taken, batch, locked });
+        let (progress, bytes, count, taken, locked) = Default::default();
+        session.copying =
+            Some(CopyIn { rows, progress, reader, bytes, count, taken, batch, locked });
         Ok(Outcome::CopyIn { columns: width, binary })
     }
 

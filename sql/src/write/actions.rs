@@ -7,6 +7,7 @@ use std::ops::Range;
 use datafusion::common::ScalarValue;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_catalog::TriggerEvent::{Delete, Insert, Update};
 use meridian_sql_types::assign::{assign_array, is_unchanged};
 use meridian_sql_types::error::external;
 use meridian_sql_types::{SqlError, SqlState};
@@ -14,6 +15,7 @@ use meridian_txn::OwnWrites;
 
 use super::copy_from::CopiedRows;
 use super::upsert::Upsert;
+use super::violations::already_modified;
 use super::work::{Work, Written};
 use super::writer::TableWriter;
 use crate::bind::{Action, Assignments, BoundTable, Insertion, Operand};
@@ -80,6 +82,16 @@ impl ChangeGuard {
         if self.found.as_mut().is_some_and(|found| !found.insert(key.to_vec())) {
             return Ok(false);
         }
+        self.is_unchanged(work, key, verb)
+    }
+
+    /// The same for a row that was admitted, after its BEFORE triggers.
+    pub(super) fn is_unchanged(
+        &self,
+        work: &Work<'_>,
+        key: &[u8],
+        verb: &str,
+    ) -> Result<bool, SqlError> {
         let Some(seen) = &self.seen else { return Ok(true) };
         let (staged, current) = (work.staged(), || work.txn.own_writes().get(key));
         let is_written = staged.rows.contains(key);
@@ -88,10 +100,7 @@ impl ChangeGuard {
             None => !is_written && seen.get(key) != current(),
         };
         if is_modified {
-            let message = format!(
-                "tuple to be {verb} was already modified by an operation triggered by the current command"
-            );
-            return Err(SqlError::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message));
+            return Err(already_modified(verb));
         }
         Ok(!is_written)
     }
@@ -104,6 +113,11 @@ impl TableWriter<'_> {
         copied: Option<CopiedRows<'_>>,
     ) -> Result<Written, QueryError> {
         let (work, write) = (self.work, self.write);
+        for operation in &write.operations {
+            if let Some(firing) = self.firing(operation.event) {
+                Box::pin(firing.before_statement()).await?;
+            }
+        }
         let under = write.source.as_ref().filter(|it| it.scans > 0).map(|it| self.under(it));
         let seen = under.as_ref().filter(|_| work.is_staged).map(|it| it.own.clone());
         let most = if work.is_row_by_row { 1 } else { CHUNK_ROWS };
@@ -183,7 +197,9 @@ impl TableWriter<'_> {
                             self.assign(given, from, &mut row, count - place).await?;
                         }
                         self.assign(&insertion.defaults, from, &mut row, count - place).await?;
-                        if work.evaluator.accepts(insertion.filter.as_ref(), &row).await? {
+                        if work.evaluator.accepts(insertion.filter.as_ref(), &row).await?
+                            && self.before_row(Insert, None, Some(&mut row)).await?
+                        {
                             rows.push(row);
                         }
                     }
@@ -201,8 +217,10 @@ impl TableWriter<'_> {
                     }
                     match &mut upsert {
                         Some(upsert) => {
-                            Box::pin(upsert.propose(self, row, ends_chunk && following == 0))
-                                .await?;
+                            // A trigger may skip the last row of the chunk.
+                            let is_last =
+                                ends_chunk && following == 0 || !self.write.operations.is_empty();
+                            Box::pin(upsert.propose(self, row, is_last)).await?;
                         }
                         None => self.insert(row).await?,
                     }
@@ -232,8 +250,13 @@ impl TableWriter<'_> {
                         if guard.admits(self.work, &key, "updated")? {
                             let mut row = found[..self.write.written.fields().len()].to_vec();
                             self.assign(&lists[0], found, &mut row, chunk.len() - place).await?;
-                            old.push((key, &found[..width]));
-                            new.push(row);
+                            if self.write.operations.is_empty()
+                                || self.before_row(Update, Some(found), Some(&mut row)).await?
+                                    && guard.is_unchanged(self.work, &key, "updated")?
+                            {
+                                old.push((key, &found[..width]));
+                                new.push(row);
+                            }
                         }
                     }
                     Ok::<_, SqlError>(())
@@ -269,7 +292,11 @@ impl TableWriter<'_> {
                 } else {
                     codec.key_of_row(&found[..info.columns.len()])?
                 };
-                if guard.admits(self.work, &key, "deleted")? {
+                if guard.admits(self.work, &key, "deleted")?
+                    && (self.write.operations.is_empty()
+                        || self.before_row(Delete, Some(&found), None).await?
+                            && guard.is_unchanged(self.work, &key, "deleted")?)
+                {
                     self.delete(key, found).await?;
                 }
             }
@@ -280,8 +307,10 @@ impl TableWriter<'_> {
     /// Divides new rows into the groups that are completed together. If the values of a row cannot be
     /// computed, the earlier rows of its group are still checked first, so that their errors take precedence.
     fn groups(&self, rows: usize) -> impl Iterator<Item = Range<usize>> + use<> {
-        let is_singly =
-            rows < MANY_ROWS || self.work.is_row_by_row || self.write.rules.needs_session();
+        let is_singly = rows < MANY_ROWS
+            || self.work.is_row_by_row
+            || self.write.rules.needs_session()
+            || self.write.triggers().any(|it| it.is_before && it.is_for_rows);
         let size = if is_singly { 1 } else { GROUP_ROWS };
         (0..rows).step_by(size).map(move |start| start..rows.min(start + size))
     }

@@ -1,6 +1,6 @@
 //! Inserts the rows of COPY FROM.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::TableInfo;
@@ -9,6 +9,7 @@ use meridian_sql_types::assign::assign;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, binary, text};
 
 use super::run::{Invocation, block_txn, run_alone, run_in};
+use super::triggers::TriggerQueue;
 use crate::bind::copy::copied_table;
 use crate::bind::{Insertion, Unbound};
 use crate::context::StatementContext;
@@ -18,11 +19,45 @@ use crate::expr::Row;
 use crate::plan::Parameters;
 use crate::tablets::Transaction;
 
+/// What the groups of rows of one COPY share, so that they fire triggers as one statement.
+#[derive(Debug, Default)]
+pub(crate) struct CopyProgress {
+    /// Whether another group follows the present one.
+    pub(crate) continues: bool,
+    earlier: Mutex<TriggerQueue>,
+}
+
+impl CopyProgress {
+    fn earlier(&self) -> MutexGuard<'_, TriggerQueue> {
+        self.earlier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn following(&self) -> TriggerQueue {
+        self.earlier().following()
+    }
+
+    /// Takes the triggers that a group has queued, and returns those that are due.
+    pub(super) fn due_with(&self, group: TriggerQueue) -> TriggerQueue {
+        if self.continues {
+            self.earlier().extend(group);
+            return TriggerQueue::default();
+        }
+        // The last group may have to run again.
+        let mut all = self.earlier().clone();
+        all.extend(group);
+        all
+    }
+}
+
 /// Some of the rows of a COPY.
 #[derive(Clone, Copy)]
-pub(super) struct CopiedRows<'a>(&'a Copied, &'a [Record]);
+pub(super) struct CopiedRows<'a>(&'a Copied, &'a [Record], &'a CopyProgress);
 
 impl<'a> CopiedRows<'a> {
+    pub(super) fn progress(self) -> &'a CopyProgress {
+        self.2
+    }
+
     /// The rows with values of their columns' types.
     pub(super) fn parsed(
         self,
@@ -86,12 +121,16 @@ pub(crate) async fn lock_copied(
     locked.map_err(|error| txn_error(&error))
 }
 
-fn adding<'a>(copied: &'a Copied, rows: &'a [Record]) -> Invocation<'a> {
+fn adding<'a>(
+    copied: &'a Copied,
+    rows: &'a [Record],
+    progress: &'a CopyProgress,
+) -> Invocation<'a> {
     static NONE: Parameters = Parameters { types: Vec::new(), values: Vec::new() };
     Invocation {
         statement: Unbound::copy(copied),
         parameters: &NONE,
-        copied: Some(CopiedRows(copied, rows)),
+        copied: Some(CopiedRows(copied, rows, progress)),
     }
 }
 
@@ -99,14 +138,22 @@ fn adding<'a>(copied: &'a Copied, rows: &'a [Record]) -> Invocation<'a> {
 pub(crate) async fn copy(
     context: &mut StatementContext,
     copied: &Copied,
+    progress: &CopyProgress,
     alone: bool,
 ) -> Result<u64, SqlError> {
-    let copy = adding(copied, &copied.rows);
+    let copy = adding(copied, &copied.rows, progress);
+    // An error of the lookup is reported when the rows are bound.
+    let has_triggers = copied_table(&context.scope(), &copied.table)
+        .is_ok_and(|table| context.catalog().triggers(table.id).enabled().next().is_some());
+    if copied.rows.is_empty() && !has_triggers {
+        return Ok(0);
+    }
     if !alone {
         let txn = block_txn(context)?;
         let writes = txn.write_count();
         return match run_in(context, &txn, &copy).await {
             Ok(written) => Ok(written.count),
+            Err(error) if has_triggers => Err(error),
             // A function in WHERE has made it write row by row, so the rows cannot be tried again.
             Err(error) if copied.filter.is_some() && txn.write_count() != writes => Err(error),
             Err(error) => Err(first_wrong(context, &txn, copied, error).await),
@@ -124,6 +171,7 @@ pub(crate) async fn copy(
     };
     match written {
         Ok(written) => Ok(written.count),
+        Err(error) if has_triggers => Err(error),
         Err(error) => {
             let txn = context.begin_alone(None);
             let error = first_wrong(context, &txn, copied, error).await;
@@ -151,7 +199,7 @@ async fn first_wrong(
     while !rest.is_empty() {
         let (rows, behind) = rest.split_at(size.clamp(1, rest.len()));
         let writes = txn.write_count();
-        match run_in(context, txn, &adding(copied, rows)).await {
+        match run_in(context, txn, &adding(copied, rows, &CopyProgress::default())).await {
             Ok(_) => rest = behind,
             Err(error) if rows.len() == 1 => return copied.blame(&rows[0], error),
             Err(error)

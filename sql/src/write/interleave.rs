@@ -15,8 +15,10 @@ use meridian_storage::KeyRange;
 use meridian_txn::RowLock;
 
 use super::changes::Changes;
+use super::triggers::Firing;
 use super::violations::violation;
 use super::work::{LOOKUPS, Work, collect};
+use crate::bind::Operation;
 use crate::error_mapping::QueryError;
 use crate::exec::scan::operator::{Scan, Visits, read};
 use crate::exec::scan::provider::locate;
@@ -109,6 +111,21 @@ impl Place<'_> {
                 // Then the tables below the child have no rows there either.
                 continue;
             }
+            let deletion = Operation::DELETE;
+            let firing = Firing::new(self.work, &bound, &deletion).filter(|_| cascade);
+            if let Some(firing) = firing {
+                if firing.has_before_triggers() {
+                    // A row that the trigger keeps would have no parent.
+                    let message = format!(
+                        "a BEFORE DELETE trigger on \"{}\" is not supported when its parent row is deleted",
+                        child.name
+                    );
+                    return Err(SqlError::unsupported(message)
+                        .hint("Delete the interleaved rows first.")
+                        .into());
+                }
+                Box::pin(firing.before_statement()).await?;
+            }
             for (rows, is_written) in [(stored, false), (written, true)] {
                 for row in rows.into_rows() {
                     let row = row?;
@@ -121,7 +138,13 @@ impl Place<'_> {
                     } else {
                         changes.write(&bound, Some((key, &row)), None)?;
                     }
+                    if let Some(firing) = firing {
+                        Box::pin(firing.after_row([Some(&row), None])).await?;
+                    }
                 }
+            }
+            if let Some(firing) = firing {
+                Box::pin(firing.after_statement()).await?;
             }
             Box::pin(self.look_below(child, gone, cascade, changes)).await?;
         }

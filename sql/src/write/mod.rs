@@ -16,12 +16,13 @@ mod foreign_keys;
 mod interleave;
 mod referential_actions;
 mod run;
+mod triggers;
 mod upsert;
 mod violations;
 mod work;
 mod writer;
 
-pub(crate) use copy_from::{copy, lock_copied};
+pub(crate) use copy_from::{CopyProgress, copy, lock_copied};
 pub(crate) use deferred::check_deferred;
 pub(crate) use run::{count, run};
 pub(crate) use writer::limit_memory;

@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use datafusion::arrow::record_batch::RecordBatch;
 use meridian_sql_catalog::ReferentialAction::{Cascade, NoAction, Restrict, SetDefault};
-use meridian_sql_catalog::{ForeignKey, ReferentialAction, Subject, codec};
+use meridian_sql_catalog::{ForeignKey, ReferentialAction, Subject, TriggerEvent, codec};
 use meridian_sql_types::SqlError;
 use meridian_truetime::{Timestamp, mutants};
 use meridian_txn::{Columns, LockMode, Mode, RowLock, TableMode};
 
 use super::changes::{Changes, Lost};
 use super::foreign_keys::{lock_related, rows_with};
-use super::interleave::Place;
-use super::violations::still_referenced;
+use super::interleave::{Place, look};
+use super::triggers::Firing;
+use super::violations::{already_modified, still_referenced};
 use super::work::Work;
+use super::writer::flush_for_trigger;
 use crate::bind::defaults::default_of;
-use crate::bind::{BoundTable, Operand, Reference, RowRules};
+use crate::bind::{BoundTable, Operand, Operation, Reference, RowRules};
 use crate::error_mapping::QueryError;
 use crate::exec::rows::{RowSet, rows_of};
 use crate::exec::scan::{Modes, Reads, Under};
@@ -230,8 +232,24 @@ impl Orphans {
 
     async fn act(&self, work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
         let (child, deletes) = (&self.child, self.action == Cascade && !self.is_update);
-        let (stored, written) = self.find(work, changes, true).await?;
+        let operation = match deletes {
+            true => Operation::DELETE,
+            false => Operation {
+                event: TriggerEvent::Update,
+                columns: self.reference.key.columns.clone(),
+            },
+        };
         let rules = if deletes { Arc::default() } else { RowRules::of(work.scope, &child.info)? };
+        if let Some(firing) = Firing::new(work, child, &operation) {
+            return Box::pin(self.act_with_triggers(
+                work,
+                changes,
+                firing,
+                (!deletes).then_some(rules.as_ref()),
+            ))
+            .await;
+        }
+        let (stored, written) = self.find(work, changes, true).await?;
         // The rows may exchange their keys, so all give them up first.
         for row in written.clone().into_rows() {
             changes.withdraw(child, &row?)?;
@@ -240,8 +258,11 @@ impl Orphans {
         for (rows, is_withdrawn) in [(stored, false), (written, true)] {
             for row in rows.into_rows() {
                 let old = row?;
-                let new =
+                let mut new =
                     if deletes { None } else { Some(self.changed(work, &rules, &old).await?) };
+                if let Some(new) = &mut new {
+                    work.complete(&child.info, &rules, new).await?;
+                }
                 let key = child.codec.key_of_row(&old)?;
                 before.insert(key.clone());
                 after.extend(new.as_ref().map(|new| child.codec.key_of_row(new)).transpose()?);
@@ -257,7 +278,46 @@ impl Orphans {
             .await
     }
 
-    /// A referencing row after the action.
+    /// The same row by row, each in the transaction before the next trigger fires. A deletion has no rules.
+    async fn act_with_triggers(
+        &self,
+        work: &Work<'_>,
+        changes: &mut Changes,
+        firing: Firing<'_>,
+        rules: Option<&RowRules>,
+    ) -> Result<(), QueryError> {
+        let (child, verb) = (&self.child, if rules.is_some() { "updated" } else { "deleted" });
+        // The flush checks new keys, because the commit no longer follows at once.
+        work.staged().triggers.expect_triggers();
+        flush_for_trigger(work, changes).await?;
+        firing.before_statement().await?;
+        let (stored, _) = self.find(work, changes, true).await?;
+        let found = work.txn.own_writes();
+        for old in stored.into_rows() {
+            let (old, mut new) = (old?, None);
+            if let Some(rules) = rules {
+                new = Some(self.changed(work, rules, &old).await?);
+            }
+            if !firing.before_row(Some(&old), new.as_mut()).await? {
+                continue;
+            }
+            let key = child.codec.key_of_row(&old)?;
+            if found.get(&key) != work.txn.own_writes().get(&key) {
+                return Err(already_modified(verb).into());
+            }
+            if let Some((rules, new)) = rules.zip(new.as_mut()) {
+                work.complete(&child.info, rules, new).await?;
+            }
+            changes.write(child, Some((key, &old)), new.as_deref())?;
+            firing.after_row([Some(&old), new.as_deref()]).await?;
+            let place = Place { work, snapshot: &work.scope.snapshot, table: &child.info };
+            look(&place, changes, rules.is_none()).await?;
+            flush_for_trigger(work, changes).await?;
+        }
+        Ok(firing.after_statement().await?)
+    }
+
+    /// A referencing row after the action, before it is [completed](Work::complete).
     async fn changed(&self, work: &Work<'_>, rules: &RowRules, row: &Row) -> Result<Row, SqlError> {
         let Reference { key, child, parent, .. } = &self.reference;
         let referenced = self.reference.key_of(row)?.and_then(|key| self.lost.get(&key));
@@ -283,7 +343,6 @@ impl Orphans {
             };
             new[position] = work.evaluator.value(&operand, column, values, 1).await?;
         }
-        work.complete(child, rules, &mut new).await?;
         Ok(new)
     }
 }

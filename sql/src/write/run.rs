@@ -187,8 +187,17 @@ async fn attempt(
     }
     let (routines, reads_late) =
         (&bound.effects.routines, bound.main().result().is_some_and(|it| it.scans > 0));
-    let may_write = routines.iter().any(|it| it.is_function() && !it.is_stable());
-    if bound.parts.len() > 1 || Routine::mix_volatility(routines) || may_write && reads_late {
+    // A referential action may fire the triggers of another table.
+    let may_write = routines.iter().any(|it| it.is_function() && !it.is_stable())
+        || bound.writes().any(|it| !(it.operations.is_empty() && it.table.referenced.is_empty()));
+    let writes_first = bound.writes().any(|write| {
+        !write.is_truncate() && write.triggers().any(|it| it.is_before && !it.is_for_rows)
+    });
+    if bound.parts.len() > 1
+        || Routine::mix_volatility(routines)
+        || may_write && reads_late
+        || writes_first
+    {
         execution.hide_later_writes(&mut requests, txn.as_ref());
     }
     let mut work = Work::new(&execution, &scope, call.parameters, txn);

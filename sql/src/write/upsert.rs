@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use datafusion::common::ScalarValue;
-use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::index_entries::Entries;
+use meridian_sql_catalog::{TableInfo, TriggerEvent};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::{LockMode, Mode, RowLock};
 
@@ -99,6 +99,10 @@ impl<'u> Upsert<'u> {
                         continue;
                     }
                     writer.assign(assignments, &both, &mut new, 1).await?;
+                    if !writer.before_row(TriggerEvent::Update, Some(&both), Some(&mut new)).await?
+                    {
+                        continue;
+                    }
                     guard.admits(work, &key, "updated")?;
                     drop(guard);
                     work.complete(&table.info, &writer.write.rules, &mut new).await?;

@@ -104,3 +104,11 @@ pub(super) fn violation(child: &TableInfo, constraint: &str, message: String) ->
         .table(&child.name)
         .constraint(constraint)
 }
+
+/// `27000` for a row that a function or a trigger has changed since the statement read it.
+pub(super) fn already_modified(verb: &str) -> SqlError {
+    let message = format!(
+        "tuple to be {verb} was already modified by an operation triggered by the current command"
+    );
+    SqlError::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message)
+}

@@ -15,6 +15,7 @@ use meridian_txn::{LockMode, LockedRow, Mutation, RowLock};
 
 use super::changes::Changes;
 use super::copy_from::CopiedRows;
+use super::triggers::{TriggerQueue, fire_queued};
 use super::violations::{failing_row, reads_too_much};
 use super::writer::{TableWriter, finish_staged};
 use crate::bind::{Bound, BoundKind, BoundTable, Check, RowRules, Shape};
@@ -63,6 +64,7 @@ pub(super) struct Staged {
     pub(super) values: BTreeMap<Vec<u8>, Option<Mutation>>,
     /// What foreign keys and deferrable constraints require at the end of the statement.
     pub(super) unchecked: Option<Changes>,
+    pub(super) triggers: TriggerQueue,
 }
 
 /// The result of a statement, or of one of its parts.
@@ -108,6 +110,17 @@ impl<'w> Work<'w> {
                 self.is_row_by_row |= uses_tables && volatile;
             }
         }
+        for write in bound.writes() {
+            for trigger in write.triggers() {
+                let uses_tables =
+                    self.execution.routines.ask(Request::UsesTables(trigger.function)).await?
+                        == true.into();
+                self.is_row_by_row |= uses_tables && trigger.is_before && !write.is_truncate();
+            }
+        }
+        if let Some(copied) = copied {
+            self.staged().triggers = copied.progress().following();
+        }
         self.is_staged = self.is_row_by_row || bound.parts.len() > 1;
         self.locks_new_keys = self.execution.snapshot.is_some()
             && matches!(bound.main(), BoundKind::Write(it) if !it.table.indexes.is_empty());
@@ -136,6 +149,13 @@ impl<'w> Work<'w> {
         if let Some(changes) = unchecked {
             Box::pin(finish_staged(self, changes)).await?;
         }
+        let mut queue = std::mem::take(&mut self.staged().triggers);
+        if let Some(copied) = copied {
+            queue = copied.progress().due_with(queue);
+        }
+        if !queue.is_empty() {
+            Box::pin(fire_queued(self, queue)).await?;
+        }
         Ok(result)
     }
 
@@ -153,6 +173,7 @@ impl<'w> Work<'w> {
             && !self.is_staged
             && !self.locks_new_keys
             && !self.execution.routines.needs_block()
+            && self.staged().triggers.is_empty()
     }
 
     /// Locks keys and returns their rows, with all changes that have reached the transaction.

@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
-use meridian_sql_catalog::{TableInfo, codec};
+use meridian_sql_catalog::{TableInfo, TriggerEvent, codec};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{LockMode, Mode, Mutation, RowLock};
 
 use super::changes::Changes;
+use super::triggers::Firing;
 use super::violations::{duplicate, failing_row, reads_too_much, too_large};
 use super::work::{LOOKUPS, Work, Written, collect};
 use super::{deferred, foreign_keys, interleave};
@@ -60,10 +61,30 @@ impl<'w> TableWriter<'w> {
         })
     }
 
+    /// The triggers that one of the write's events fires, if there are any.
+    pub(super) fn firing(&self, event: TriggerEvent) -> Option<Firing<'w>> {
+        Firing::new(self.work, &self.write.table, self.write.operation(event)?)
+    }
+
+    /// Fires the BEFORE triggers of a row, and returns whether it is still to be written.
+    pub(super) async fn before_row(
+        &self,
+        event: TriggerEvent,
+        old: Option<&[ScalarValue]>,
+        mut new: Option<&mut Row>,
+    ) -> Result<bool, SqlError> {
+        let Some(firing) = self.firing(event) else { return Ok(true) };
+        if let Some(new) = &mut new {
+            // They are computed afterwards.
+            self.write.rules.generated.iter().for_each(|(at, _)| new[*at] = ScalarValue::Null);
+        }
+        Box::pin(firing.before_row(old, new)).await
+    }
+
     /// Adds a row that was [completed](Work::complete).
     pub(super) async fn insert(&mut self, row: Row) -> Result<(), QueryError> {
         self.changes.write(&self.write.table, None, Some(&row))?;
-        self.note(row).await
+        self.note(TriggerEvent::Insert, None, row).await
     }
 
     /// The same for many rows, whose index expressions are computed together.
@@ -75,7 +96,7 @@ impl<'w> TableWriter<'w> {
                 Some(entries) => self.changes.insert(table, &row, entries)?,
                 None => self.changes.write(table, None, Some(&row))?,
             }
-            self.note(row).await?;
+            self.note(TriggerEvent::Insert, None, row).await?;
         }
         Ok(())
     }
@@ -86,17 +107,32 @@ impl<'w> TableWriter<'w> {
         old: (Vec<u8>, &[ScalarValue]),
         new: Row,
     ) -> Result<(), QueryError> {
-        let own = &new[..old.1.len()];
+        let (own, before) = (&new[..old.1.len()], old.1);
         self.changes.write(&self.write.table, Some(old), Some(own))?;
-        self.note(new).await
+        self.note(TriggerEvent::Update, Some(before), new).await
     }
 
     pub(super) async fn delete(&mut self, key: Vec<u8>, row: Row) -> Result<(), QueryError> {
         self.changes.write(&self.write.table, Some((key, &row)), None)?;
-        self.note(row).await
+        self.note(TriggerEvent::Delete, None, row).await
     }
 
-    async fn note(&mut self, row: Row) -> Result<(), QueryError> {
+    /// `row` is the one that RETURNING sees, and `old` the one that it has replaced.
+    async fn note(
+        &mut self,
+        event: TriggerEvent,
+        old: Option<&[ScalarValue]>,
+        row: Row,
+    ) -> Result<(), QueryError> {
+        if let Some(firing) = self.firing(event) {
+            let own = Some(row.as_slice());
+            Box::pin(firing.after_row(if event == TriggerEvent::Delete {
+                [own, None]
+            } else {
+                [old, own]
+            }))
+            .await?;
+        }
         self.written.count += 1;
         if self.write.view_check.is_some() {
             self.unchecked.push(row.clone())?;
@@ -129,6 +165,11 @@ impl<'w> TableWriter<'w> {
     }
 
     pub(super) async fn finish(mut self) -> Result<Written, QueryError> {
+        for operation in self.write.operations.iter().rev() {
+            if let Some(firing) = self.firing(operation.event) {
+                Box::pin(firing.after_statement()).await?;
+            }
+        }
         self.flush().await?;
         if self.written.returned.is_none() || !self.unreturned.is_empty() {
             self.compute_returning().await?;
@@ -152,7 +193,7 @@ impl<'w> TableWriter<'w> {
             let message = "a function that writes is not supported in a view's check option";
             return Err(SqlError::unsupported(message).into());
         }
-        if !matches!(write.action, Action::Delete { is_truncate: true, .. }) {
+        if !write.is_truncate() {
             let is_delete = matches!(write.action, Action::Delete { .. });
             Box::pin(check_related(work, &write.table.info, &mut changes, is_delete)).await?;
         }
@@ -223,6 +264,18 @@ pub(super) async fn finish_staged(work: &Work<'_>, mut changes: Changes) -> Resu
     foreign_keys::enforce(work, &mut changes).await?;
     check_keys(work, &mut changes).await?;
     apply(work, changes).await
+}
+
+/// Hands changes to the transaction in the middle of the referential actions, so that a trigger sees
+/// them. What they require of constraints stays in `changes`.
+pub(super) async fn flush_for_trigger(
+    work: &Work<'_>,
+    changes: &mut Changes,
+) -> Result<(), QueryError> {
+    let mut written = std::mem::replace(changes, work.changes());
+    changes.take_unchecked(&mut written);
+    check_keys(work, &mut written).await?;
+    apply(work, written).await
 }
 
 /// Checks the parent and child rows of interleaved tables, and the foreign keys unless that must wait.

@@ -239,3 +239,28 @@ async fn a_large_transaction_is_one_transaction() {
     assert_eq!(row.expect("a row").get::<_, i64>(0), 20_000);
     run("DROP TABLE large").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_several_groups_fires_triggers_as_one_statement() {
+    let server = Server::local().await;
+    let client = server.connect(1).await;
+    let schema = "DROP TABLE IF EXISTS fired, firings; CREATE TABLE fired (a int PRIMARY KEY);
+        CREATE TABLE firings (what text, seen bigint);
+        CREATE OR REPLACE FUNCTION firing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN
+            INSERT INTO firings SELECT TG_NAME, count(*) FROM fired; RETURN NULL; END';
+        CREATE TRIGGER a BEFORE INSERT ON fired EXECUTE FUNCTION firing();
+        CREATE TRIGGER b BEFORE INSERT ON fired FOR EACH ROW WHEN (NEW.a = 1500) EXECUTE FUNCTION firing();
+        CREATE TRIGGER c AFTER INSERT ON fired FOR EACH ROW WHEN (NEW.a = 7) EXECUTE FUNCTION firing();
+        CREATE TRIGGER d AFTER INSERT ON fired EXECUTE FUNCTION firing()";
+    client.batch_execute(schema).await.expect("it runs");
+    let firings = "COPY (SELECT * FROM firings ORDER BY 1) TO STDOUT CSV";
+
+    assert_eq!(copy_in(&client, "COPY fired FROM STDIN", &[""]).await, Ok(0));
+    assert_eq!(copy_out(&client, firings).await, "a,0\nd,0\n");
+    client.batch_execute("DELETE FROM firings").await.expect("it runs");
+
+    // The last group is empty.
+    let rows: String = (0..2_000).map(|n| format!("{n}\n")).collect();
+    assert_eq!(copy_in(&client, "COPY fired FROM STDIN", &[rows]).await, Ok(1_999));
+    assert_eq!(copy_out(&client, firings).await, "a,0\nb,1500\nc,1999\nd,1999\n");
+}

@@ -16,6 +16,7 @@ pub(crate) mod sequence;
 pub(crate) mod snapshot;
 pub(crate) mod statistics;
 pub(crate) mod table;
+pub(crate) mod trigger;
 pub(crate) mod user_type;
 pub(crate) mod verifier;
 pub(crate) mod view;

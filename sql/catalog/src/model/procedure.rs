@@ -62,6 +62,8 @@ pub struct FunctionResult {
     pub is_set: bool,
     /// Its output parameters were declared with RETURNS TABLE.
     pub is_table: bool,
+    /// It is a trigger function.
+    pub is_trigger: bool,
     /// The id of the table whose rows it returns.
     pub row_type: Option<u64>,
 }

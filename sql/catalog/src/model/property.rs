@@ -213,7 +213,10 @@ impl CatalogSnapshot {
     }
 
     /// The same for a caller that looks only at those that define the object.
-    fn definition_of(&self, object: u64) -> impl Iterator<Item = (&PropertyKey, &Property)> {
+    pub(super) fn definition_of(
+        &self,
+        object: u64,
+    ) -> impl Iterator<Item = (&PropertyKey, &Property)> {
         self.record(Lookup::object(object));
         self.stored_properties(object)
     }

@@ -31,6 +31,8 @@ pub(super) fn functions() -> Vec<Functions> {
     vec![
         of("option_names(text[]) setof text", |call| options(call, 0)),
         of("option_values(text[]) setof text", |call| options(call, 1)),
+        // No table is partitioned.
+        of("pg_partition_ancestors(any) setof regclass", |_| Ok(Value::List(Vec::new()))),
         of("keyword_words() setof text", |_| {
             Ok(keywords().into_iter().map(|(word, _)| word).collect())
         }),

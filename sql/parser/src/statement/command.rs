@@ -8,8 +8,9 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use super::Kind;
 use super::control::words;
 use super::definition::{Definition, text};
-use super::object::ObjectStatement;
+use super::object::{ObjectStatement, unsupported};
 use super::routine::{self, NewFunction};
+use super::trigger::{self, NewTrigger, TriggerName};
 use crate::identifier::fold;
 
 /// One of these statements.
@@ -22,6 +23,14 @@ pub enum Command {
     CreateSetFunction(NewFunction),
     /// CREATE FUNCTION with RETURNS TABLE. The columns are the function's output parameters.
     CreateTableFunction(NewFunction),
+    /// CREATE FUNCTION with RETURNS trigger.
+    CreateTriggerFunction(NewFunction),
+    /// CREATE TRIGGER.
+    CreateTrigger(NewTrigger),
+    /// ALTER TRIGGER ... RENAME TO.
+    RenameTrigger(TriggerName, String),
+    /// DROP TRIGGER, and whether it has IF EXISTS.
+    DropTrigger(TriggerName, bool),
 }
 
 /// A statement as a released [`Kind`], and the command that it is if that cannot express it.
@@ -33,7 +42,12 @@ impl Command {
     pub fn tag(&self) -> &'static str {
         match self {
             Self::Do(_) => "DO",
-            Self::CreateSetFunction(_) | Self::CreateTableFunction(_) => "CREATE FUNCTION",
+            Self::CreateSetFunction(_)
+            | Self::CreateTableFunction(_)
+            | Self::CreateTriggerFunction(_) => "CREATE FUNCTION",
+            Self::CreateTrigger(_) => "CREATE TRIGGER",
+            Self::RenameTrigger(..) => "ALTER TRIGGER",
+            Self::DropTrigger(..) => "DROP TRIGGER",
         }
     }
 
@@ -54,6 +68,16 @@ pub(crate) fn parse(parser: &mut Parser<'_>) -> Result<Option<Parsed>, ParserErr
         routine::create_function(parser, false)?
     } else if words(parser, &["create", "or", "replace", "function"]) {
         routine::create_function(parser, true)?
+    } else if words(parser, &["create", "trigger"]) {
+        trigger::create(parser, false)?
+    } else if words(parser, &["create", "or", "replace", "trigger"]) {
+        trigger::create(parser, true)?
+    } else if words(parser, &["create", "constraint", "trigger"]) {
+        object(unsupported(parser, "a constraint trigger"))
+    } else if words(parser, &["alter", "trigger"]) {
+        trigger::alter(parser)?
+    } else if words(parser, &["drop", "trigger"]) {
+        trigger::drop(parser)?
     } else {
         return Ok(None);
     }))

@@ -10,6 +10,7 @@ pub mod object;
 pub mod privileges;
 pub mod role;
 pub mod routine;
+pub mod trigger;
 
 use std::sync::Arc;
 

@@ -58,7 +58,8 @@ pub(super) fn create_function(
         arguments.extend(columns.map(|it| NewArgument { mode: Mode::Out, ..it }));
         form = |it| Command::CreateTableFunction(it).parsed();
     } else if words(parser, &["returns", "trigger"]) {
-        return Ok(unsupported(parser, "a trigger function"));
+        form = |it| Command::CreateTriggerFunction(it).parsed();
+        returns = Some(build::data_type(PgType::Record));
     } else if !is_null_clause(parser) && words(parser, &["returns"]) {
         if words(parser, &["setof"]) {
             form = |it| Command::CreateSetFunction(it).parsed();

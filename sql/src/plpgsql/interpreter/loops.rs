@@ -52,7 +52,7 @@ impl<'r> Run<'r> {
                 Remaining::Rounds(_) => return Ok(after),
                 _ if self.replays_release() => self.count = found.into(),
                 Remaining::Rows(targets, rows) if !found => {
-                    self.set_row(executor, targets, rows.nulls()?)?
+                    self.set_row(executor, targets, rows.nulls()?)?;
                 }
                 _ => {}
             }

@@ -7,10 +7,12 @@ mod expressions;
 mod loops;
 mod results;
 mod sql;
+mod triggers;
 mod variables;
 
 pub(super) use results::Results;
 pub(super) use sql::prepare;
+pub(super) use triggers::trigger_variables;
 pub(super) use variables::null;
 
 use datafusion::common::ScalarValue;

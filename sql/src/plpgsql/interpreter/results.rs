@@ -43,6 +43,11 @@ impl Results {
         Ok(())
     }
 
+    /// The only row, if there is one.
+    pub(super) fn into_row(mut self) -> Option<Vec<ScalarValue>> {
+        self.rows.pop()
+    }
+
     /// The value of a call; see [`ResultShape::field`].
     pub(in crate::plpgsql) fn into_value(
         mut self,
@@ -118,7 +123,6 @@ impl<'r> Run<'r> {
         }
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "the value is returned")]
     pub(super) fn return_value(
         &mut self,
         executor: &dyn Executor,
@@ -228,7 +232,7 @@ impl<'r> Run<'r> {
         while let Some(mut row) = rows.next().await? {
             match row.as_slice() {
                 [(_, only)] if is_row && only.pg_type == PgType::Record => {
-                    row = only.fields()?.unwrap_or_default()
+                    row = only.fields()?.unwrap_or_default();
                 }
                 _ if !is_row => row.truncate(1),
                 _ => {}

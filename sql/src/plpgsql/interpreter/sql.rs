@@ -334,7 +334,7 @@ async fn execute(
 ) -> Result<Rows, SqlError> {
     executor.context().tablets().env().work(Work::Statement).await;
     let prepared =
-        executor.prepare(statement, &Vec::from_iter(types.into_iter().map(Some))).await?;
+        executor.prepare(statement, &types.into_iter().map(Some).collect::<Vec<_>>()).await?;
     executor.execute(&prepared, values).await.map(Rows::of)
 }
 

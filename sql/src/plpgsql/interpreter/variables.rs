@@ -125,7 +125,7 @@ impl Typed {
     }
 
     /// The same as a parameter, whose type has no length.
-    fn as_parameter(mut self) -> Self {
+    fn into_parameter(mut self) -> Self {
         if !matches!(self.pg_type, PgType::Char(_)) {
             self.pg_type = self.pg_type.without_modifier();
         }
@@ -148,6 +148,15 @@ impl Variable {
             SqlState::UNDEFINED_COLUMN,
             format!("record \"{}\" has no field \"{field}\"", self.name),
         )
+    }
+
+    /// NULL, with the variable's row type if it has one.
+    fn null_row(&self) -> Result<Typed, SqlError> {
+        let Kind::Row(_) = self.kind else { return Typed::null(PgType::Record) };
+        let row = Typed::of_row(&self.null_fields()?)?.value.data_type();
+        ScalarValue::try_new_null(&row)
+            .map(|it| Typed::new(PgType::Record, it))
+            .map_err(|error| sql_error(&error))
     }
 
     /// The columns of a row variable that is NULL.
@@ -193,10 +202,10 @@ impl<'r> Run<'r> {
                 self.require_current_rules().and_then(|()| Typed::of_row(fields))?
             }
             (Value::NoRow, Part::All) => {
-                self.require_current_rules().and_then(|()| Typed::null(pg_type))?
+                self.require_current_rules().and_then(|()| own.null_row())?
             }
         };
-        Ok(typed.as_parameter())
+        Ok(typed.into_parameter())
     }
 
     /// An array's element, which is NULL outside of its bounds.

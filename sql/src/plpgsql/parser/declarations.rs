@@ -95,6 +95,10 @@ impl Reader<'_> {
         let end = all.iter().position(|it| matches!(it.token, Token::Assignment | Token::Eq));
         let tokens = &all[..end.unwrap_or(all.len())];
         self.at = start + tokens.len();
+        #[expect(
+            clippy::redundant_closure_for_method_calls,
+            reason = "the method is not generic over the parser's lifetime"
+        )]
         parse_part(self.text, tokens.to_vec(), |parser| parser.parse_data_type())
     }
 
@@ -112,7 +116,8 @@ impl Reader<'_> {
 
     /// The columns of a table or a view.
     fn columns_of(&self, path: &[String]) -> Result<Columns, SqlError> {
-        let name = ast::ObjectName::from(Vec::from_iter(path.iter().map(|it| build::quoted(it))));
+        let name =
+            ast::ObjectName::from(path.iter().map(|it| build::quoted(it)).collect::<Vec<_>>());
         let found = object_name_to_table_reference(name, true).ok().and_then(|name| {
             let of_view = || {
                 let view = self.scope.view_named(&name)?;

@@ -9,11 +9,12 @@ mod statements;
 mod tokens;
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
-use meridian_sql_catalog::{FunctionInfo, ProcedureInfo};
+use meridian_sql_catalog::{FunctionInfo, ProcedureInfo, TableInfo};
 use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::tokens::tokenize;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
+use super::interpreter::trigger_variables;
 use super::names::{Conflict, Frame};
 use super::program::{Action, Kind, Program, Step, Variable, What};
 use crate::bind::Unbound;
@@ -29,6 +30,7 @@ pub(super) fn read(
     scope: &Scope,
     routine: &ProcedureInfo,
     function: Option<&FunctionInfo>,
+    table: Option<&TableInfo>,
 ) -> Result<Program, SqlError> {
     let tokens = tokenize(&routine.body)?;
     let is_sql = function.is_some_and(|it| it.traits.is_sql);
@@ -54,6 +56,11 @@ pub(super) fn read(
     for argument in routine.arguments.iter().filter(|it| !is_sql || it.mode != Mode::Out) {
         let pg_type = scope.snapshot.current_type(argument.pg_type);
         reader.parameters = reader.declare(Variable::new(&argument.name, Kind::Of(pg_type)));
+    }
+    if function.is_some() && scope.snapshot.function_result(routine.id).is_trigger {
+        for variable in trigger_variables(table) {
+            reader.declare(variable);
+        }
     }
     reader.program.steps = if is_sql { reader.sql_body()? } else { reader.body()? };
     Ok(reader.program)

@@ -26,6 +26,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "sequences" => sequences,
         "table_constraints" => constraints,
         "tables" => tables,
+        "triggers" => super::triggers::events,
         "views" => views,
         _ => return None,
     })

@@ -26,6 +26,7 @@ pub(crate) mod state;
 mod statements;
 #[cfg(test)]
 mod tests;
+mod triggers;
 mod types;
 mod user_types;
 mod viewdef;

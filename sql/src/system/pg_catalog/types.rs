@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn every_line_of_the_file_is_a_type() {
-        assert_eq!(all().count(), 95);
+        assert_eq!(all().count(), 96);
         let info = by_oid(1700).unwrap();
         assert_eq!(
             (info.name, info.array, info.functions[0]),

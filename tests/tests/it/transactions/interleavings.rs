@@ -174,6 +174,11 @@ fn routines_commit_whole_transactions_and_meet_their_limits() {
 }
 
 #[test]
+fn triggers_fire_on_every_path_with_the_statements_privileges() {
+    run_file("triggers");
+}
+
+#[test]
 fn table_locks_behave_as_in_postgresql() {
     run_file("table_locks");
 }

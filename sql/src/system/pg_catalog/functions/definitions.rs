@@ -72,6 +72,9 @@ fn name_and_type(world: &CatalogState, argument: &Argument) -> String {
 /// `pg_get_function_result`.
 pub(super) fn result(world: &CatalogState, function: &FunctionInfo) -> String {
     let result = world.snapshot.function_result(function.routine.id);
+    if result.is_trigger {
+        return "trigger".to_owned();
+    }
     if result.is_table {
         let columns: Vec<_> =
             function.routine.results().map(|it| name_and_type(world, it)).collect();

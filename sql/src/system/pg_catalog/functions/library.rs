@@ -20,6 +20,7 @@ use crate::system::pg_catalog::state::{
     CatalogState, FUNCTIONS as FIRST_FUNCTION, Relation, SessionInfo, UTF8,
 };
 
+use crate::system::pg_catalog::triggers;
 use crate::tablets::sequences::Numbers;
 
 /// Every function of the library.
@@ -61,29 +62,6 @@ pub(super) fn all() -> Vec<SessionFunction> {
             let visible = || w.search_path().iter().any(|schema| schema == "meridian");
             Ok((function_of(args).is_none() || visible()).into())
         }),
-        strict("pg_get_function_arguments", 1..=1, PgType::Text, |world, args| {
-            Ok(arguments_of(world, args, true).into())
-        }),
-        strict("pg_get_function_identity_arguments", 1..=1, PgType::Text, |world, args| {
-            Ok(arguments_of(world, args, false).into())
-        }),
-        strict("pg_get_function_result", 1..=1, PgType::Text, |world, args| {
-            let own = args[0]
-                .as_oid()
-                .and_then(|oid| world.function(oid))
-                .map(|own| definitions::result(world, own));
-            Ok(own
-                .or_else(|| function_of(args).map(|function| function.returns.to_string()))
-                .into())
-        }),
-        strict("pg_get_functiondef", 1..=1, PgType::Text, definitions::of_routine),
-        strict("pg_get_ruledef", 1..=2, PgType::Text, definitions::of_rule),
-        strict("pg_get_indexdef", 1..=3, PgType::Text, index_definition),
-        strict("pg_get_viewdef", 1..=2, PgType::Text, |world, args| {
-            let view = regclass_in(world, args)?.as_oid();
-            let pretty = args.get(1).is_some_and(|pretty| *pretty != Value::Bool(false));
-            Ok(view.and_then(|oid| world.view_definition(oid, pretty)).into())
-        }),
         strict("pg_get_userbyid", 1..=1, PgType::Name, user_by_id),
         called("pg_is_in_recovery", 0..=0, PgType::Bool, |_, _| Ok(false.into())),
         strict("pg_is_other_temp_schema", 1..=1, PgType::Bool, |world, args| {
@@ -118,11 +96,42 @@ pub(super) fn all() -> Vec<SessionFunction> {
         called("user", 0..=0, PgType::Name, current_user),
         called("version", 0..=0, PgType::Text, version),
     ];
+    functions.extend(object_definitions());
     functions.extend(object_names());
     functions.extend(visible_everywhere());
     functions.extend(super::privileges::all());
     functions.extend(without_answer());
     functions
+}
+
+/// The functions that print the definition of an object.
+fn object_definitions() -> Vec<SessionFunction> {
+    vec![
+        strict("pg_get_function_arguments", 1..=1, PgType::Text, |world, args| {
+            Ok(arguments_of(world, args, true).into())
+        }),
+        strict("pg_get_function_identity_arguments", 1..=1, PgType::Text, |world, args| {
+            Ok(arguments_of(world, args, false).into())
+        }),
+        strict("pg_get_function_result", 1..=1, PgType::Text, |world, args| {
+            let own = args[0]
+                .as_oid()
+                .and_then(|oid| world.function(oid))
+                .map(|own| definitions::result(world, own));
+            Ok(own
+                .or_else(|| function_of(args).map(|function| function.returns.to_string()))
+                .into())
+        }),
+        strict("pg_get_functiondef", 1..=1, PgType::Text, definitions::of_routine),
+        strict("pg_get_ruledef", 1..=2, PgType::Text, definitions::of_rule),
+        strict("pg_get_triggerdef", 1..=2, PgType::Text, triggers::definition),
+        strict("pg_get_indexdef", 1..=3, PgType::Text, index_definition),
+        strict("pg_get_viewdef", 1..=2, PgType::Text, |world, args| {
+            let view = regclass_in(world, args)?.as_oid();
+            let pretty = args.get(1).is_some_and(|pretty| *pretty != Value::Bool(false));
+            Ok(view.and_then(|oid| world.view_definition(oid, pretty)).into())
+        }),
+    ]
 }
 
 /// Input and output of the object id types.
@@ -269,7 +278,6 @@ fn without_answer() -> impl Iterator<Item = SessionFunction> {
         "pg_get_partkeydef",
         "pg_get_statisticsobjdef",
         "pg_get_statisticsobjdef_columns",
-        "pg_get_triggerdef",
     ];
     let sizes = [
         "pg_database_size",

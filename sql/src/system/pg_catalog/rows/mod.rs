@@ -79,6 +79,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         | "pg_statio_user_tables" => relation_statistics::tables,
         "pg_tables" => tables,
         "pg_tablespace" => fixed::tablespaces,
+        "pg_trigger" => super::triggers::rows,
         "pg_type" => user_types::with_built_in,
         "pg_views" => views,
         _ => return None,
@@ -105,6 +106,10 @@ fn has_index(world: &CatalogState, relation: Relation) -> bool {
     !table.primary_key.is_empty() || world.snapshot.indexes_of(table.id).next().is_some()
 }
 
+fn has_triggers(world: &CatalogState, relation: Relation) -> bool {
+    matches!(relation, Relation::Table(table) if !world.snapshot.triggers(table.id).all.is_empty())
+}
+
 /// The columns of an index that were named when it was created.
 fn seen_columns(index: &TableInfo) -> &[ColumnInfo] {
     &index.columns[..index.index.map_or(0, |index| index.indexed + index.included)]
@@ -120,7 +125,9 @@ fn classes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         .collect();
     let row = |relation: Relation| {
         let triggers = match relation {
-            Relation::Table(table) => with_triggers.contains(&table.id),
+            Relation::Table(table) => {
+                with_triggers.contains(&table.id) || has_triggers(world, relation)
+            }
             _ => false,
         };
         let (kind, access, columns) = match relation {
@@ -454,7 +461,7 @@ fn tables(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("tableowner", world.relation_access(relation).owner.into()),
             ("hasindexes", has_indexes.into()),
             ("hasrules", false.into()),
-            ("hastriggers", false.into()),
+            ("hastriggers", has_triggers(world, relation).into()),
             ("rowsecurity", false.into()),
         ]))
     };

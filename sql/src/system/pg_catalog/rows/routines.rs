@@ -13,6 +13,8 @@ use crate::system::pg_catalog::types;
 
 /// The object id of the pseudo-type `"any"`.
 const ANY: u32 = 2276;
+/// The same of `trigger`.
+const TRIGGER: u32 = 2279;
 
 const INTERNAL: u32 = 12;
 const SQL: u32 = 14;
@@ -121,6 +123,7 @@ pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         world.snapshot.procedures().values().map(|own| procedure(world, definition, own, PUBLIC)),
     );
     for function in world.snapshot.functions() {
+        let is_trigger = world.snapshot.function_result(function.routine.id).is_trigger;
         let mut row = procedure(
             world,
             definition,
@@ -134,7 +137,7 @@ pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                 ("prolang", if function.traits.is_sql { SQL } else { PLPGSQL }.into()),
                 ("provolatile", function.traits.volatility.into()),
                 ("proisstrict", function.traits.strict.into()),
-                ("prorettype", function.returns.oid().into()),
+                ("prorettype", if is_trigger { TRIGGER } else { function.returns.oid() }.into()),
             ],
         );
         rows.push(row);

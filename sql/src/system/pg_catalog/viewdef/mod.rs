@@ -65,6 +65,10 @@ pub(super) fn constant_default(
             text => (text.into_string()?, column.without_modifier()),
         },
     };
+    if of.base().plain().is_oid() {
+        // The stored text has an object's id in place of its name.
+        return None;
+    }
     if let PgType::Enum(_) = of {
         return Some(format!("{}::{}", typed::quoted(&value), world.format_type(of.oid(), None)));
     }
