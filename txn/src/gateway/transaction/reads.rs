@@ -48,10 +48,7 @@ impl Transaction {
     ) -> Result<Vec<Option<Row>>> {
         self.limit_read_set().await?;
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
-        let own = self.own_writes();
-        if let Some(read) = self.read_ranges_in(mode) {
-            read.add(keys.iter().map(|key| KeyRange::point(key.clone())));
-        }
+        let (own, read_set) = (self.own_writes(), self.read_ranges_in(mode));
         // A written row is locked already, but not necessarily against foreign key checks.
         let upgrades = mode == RowLock::Update.into();
         for key in keys.iter().filter(|_| !upgrades) {
@@ -71,6 +68,10 @@ impl Transaction {
             }
             if by_tablet.is_empty() {
                 self.check_leased_reads().await?;
+                // A read that fails is not recorded: its table may be gone, and the commit would fail on it.
+                if let Some(read_set) = read_set {
+                    read_set.add(keys.iter().map(|key| KeyRange::point(key.clone())));
+                }
                 for key in keys.iter().filter(|_| upgrades) {
                     found.extend(own.get(key)?.map(|mutation| (key.clone(), row_of(&mutation))));
                 }
