@@ -277,6 +277,12 @@ impl Locks {
         lock(&self.state).table.keep_row_lock(txn.id, txn.age, key)
     }
 
+    /// The other transactions that hold a lock which conflicts with one of these.
+    pub(super) fn holders(&self, txn: TxnId, wanted: &[Claim]) -> BTreeSet<TxnId> {
+        let state = lock(&self.state);
+        wanted.iter().flat_map(|claim| state.table.holders(txn, claim)).collect()
+    }
+
     /// Whether a transaction has a lock of any mode on a whole range.
     pub(crate) fn has_any(&self, txn: TxnId, range: &KeyRange) -> bool {
         lock(&self.state).table.covers(txn, range, LockMode::NONE, |_| true)

@@ -29,9 +29,10 @@ pub(super) mod unlogged_outcomes;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
-use meridian_truetime::{Timestamp, mutants};
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use self::admission::{Admission, Admitted, DRAIN_TIMEOUT, Draining};
 use self::coordinator::CoordinatorDriver;
@@ -53,6 +54,9 @@ use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
 use crate::api::{Columns, LockEpoch, LockMode, Mutation, Result, TxnId, TxnMeta};
 use crate::sync::lock;
+
+/// How often [`Leader::await_outcomes`] looks at the holders.
+const OUTCOME_POLL: Duration = Duration::from_millis(2);
 
 /// The components of a tablet's leader.
 #[derive(Debug)]
@@ -136,6 +140,21 @@ impl Leader {
         }
         held.filter(|it| skips_check || self.locks.holds(txn.id, *it))
             .ok_or_else(|| self.locks.loss(txn.id))
+    }
+
+    /// Precedes a request that must not wait for locks. A client learns of its commit before the
+    /// participants do, so a holder that has voted may have ended. Waits while there are only such holders.
+    pub(crate) async fn await_outcomes(&self, txn: TxnId, wanted: &[Claim]) {
+        let env = &self.context.env;
+        loop {
+            let (holders, now) = (self.locks.holders(txn, wanted), env.moment());
+            if holders.is_empty()
+                || !holders.iter().all(|it| self.participant().expects_outcome(*it, now))
+            {
+                return;
+            }
+            env.sleep(OUTCOME_POLL).await;
+        }
     }
 
     /// The locks that a transaction needs to commit these mutations. If it has locked a row against

@@ -436,7 +436,11 @@ impl LockTable {
     }
 
     /// The other transactions that hold a conflicting lock.
-    fn holders(&self, owner: TxnId, Claim { range, mode, .. }: &Claim) -> BTreeSet<TxnId> {
+    pub(crate) fn holders(
+        &self,
+        owner: TxnId,
+        Claim { range, mode, .. }: &Claim,
+    ) -> BTreeSet<TxnId> {
         let mut holders = BTreeSet::new();
         let mut look = |held: &Held| {
             if held.owner != owner && held.mode.conflicts(*mode) {

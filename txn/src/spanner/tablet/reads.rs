@@ -53,7 +53,7 @@ pub(crate) async fn locked(
     // but their locks were lost in the leader change, so locking would not wait for them.
     let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
-    let wanted = ranges
+    let wanted: Vec<_> = ranges
         .iter()
         .map(|range| Claim {
             range: range.clone(),
@@ -64,6 +64,9 @@ pub(crate) async fn locked(
         .collect();
     let is_new = |key: &&KeyRange| request.needs_row && !leader.locks.has_any(meta.id, key);
     let (new, began) = (ranges.iter().filter(is_new).collect::<Vec<_>>(), env.moment());
+    if wait.is_zero() {
+        leader.await_outcomes(meta.id, &wanted).await;
+    }
     let acquire = leader.acquire(meta, held, wanted, wait_policy(wait));
     let hold = Some(leader.locks.with_timeout(wait, acquire).await?);
     let lock_wait = env.moment().since(began);

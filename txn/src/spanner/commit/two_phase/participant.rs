@@ -129,6 +129,11 @@ impl Participant {
         self.preparing.contains(&txn) || self.in_doubt.contains_key(&txn)
     }
 
+    /// Whether a transaction has voted so recently that its outcome is probably on its way.
+    pub(crate) fn expects_outcome(&self, txn: TxnId, now: Moment) -> bool {
+        self.in_doubt.get(&txn).is_some_and(|it| now.since(it.since) < STATUS_DELAY)
+    }
+
     /// Whether a transaction is in doubt by this leader's vote, and not by an earlier leader's.
     pub(crate) fn has_own_vote(&self, txn: TxnId) -> bool {
         self.in_doubt.get(&txn).is_some_and(|it| it.vote.until > Timestamp::MIN)
