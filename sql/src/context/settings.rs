@@ -109,6 +109,13 @@ const SETTINGS: &[Setting] = &[
         true,
         "The input and output format of dates.",
     ),
+    setting(
+        "deadlock_timeout",
+        "1000",
+        Kind::Duration,
+        false,
+        "No effect: the search for a deadlock begins at once.",
+    ),
     setting("default_table_access_method", "heap", Kind::Text, false, "Accepted."),
     setting(
         "default_tablespace",
