@@ -426,7 +426,8 @@ KINDS = (
         "create",
         "CREATE [|OR REPLACE ]PROCEDURE public.<procedure>(INOUT x int) LANGUAGE plpgsql AS 'BEGIN "
         "[x := x + <n>|UPDATE <table> SET <column> = <n> WHERE k = x|INSERT INTO <table> (k, a) "
-        "VALUES (x, <n>)|SELECT count(*) INTO x FROM <table>]; END'",
+        "VALUES (x, <n>)|SELECT count(*) INTO x FROM <table>|UPDATE <table> SET a = a + 1 "
+        "WHERE k = 1 RETURNING a INTO x; IF x > <n> THEN RAISE ''over''; END IF]; END'",
     ),
     kind("call", "procedures", "write", "CALL <procedure>(<key>)"),
     kind(

@@ -58,7 +58,7 @@ impl Reexecutor {
                 let computed = answer.map(|answer| {
                     let (answer, takes_effect) = answer?;
                     if !takes_effect {
-                        txn.inner.roll_back();
+                        txn.inner.discard_writes();
                     }
                     Some(txn.inner.computed(answer))
                 });

@@ -131,7 +131,8 @@ pub(crate) async fn reexecute(
             }
             values => values,
         };
-        let takes_effect = values.is_ok();
+        // The released versions kept the writes of a failed call, and other nodes may have executed it so.
+        let takes_effect = values.is_ok() || call.trail.is_from_release();
         let answer = encode(&Answer::new(notices, values)).ok();
         return Ok(answer.map(|answer| (answer.to_vec(), takes_effect)));
     }
