@@ -10,7 +10,7 @@ use meridian_sql_types::SqlError;
 
 use crate::grammar::{
     Grammar, bare_trim, cast_frame_offsets, column_definitions, conflict_target, frame_exclusion,
-    lock_clause, overriding, plain_quantified_operators, plain_table, split_signs,
+    lock_clause, overriding, plain_quantified_operators, plain_table, plain_top, split_signs,
     substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
@@ -92,6 +92,7 @@ pub fn parse_part<T>(
     part: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
 ) -> Result<T, SqlError> {
     limits::tokens::check(&tokens)?;
+    plain_top(&mut tokens);
     split_signs(&mut tokens);
     bare_trim(&mut tokens);
     cast_frame_offsets(&mut tokens);
@@ -142,6 +143,7 @@ fn parse_piece(
     let located = |e: &ParserError| unread(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
     let (mut read, as_of) = control::without_time(tokens);
     plain_table(&mut read);
+    plain_top(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
     cast_frame_offsets(&mut read);

@@ -120,6 +120,17 @@ pub(crate) fn plain_table(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
+/// `SELECT top FROM t`: sqlparser would read SQL Server's clause.
+pub(crate) fn plain_top(tokens: &mut [TokenWithSpan]) {
+    for token in tokens {
+        if let Token::Word(word) = &mut token.token
+            && word.keyword == Keyword::TOP
+        {
+            word.keyword = Keyword::NoKeyword;
+        }
+    }
+}
+
 /// Splits the signs off an operator, as in `x>-1` or `x->-1`. In PostgreSQL an operator can end with
 /// a sign only if it has a character that SQL's own operators do not have.
 pub(crate) fn split_signs(tokens: &mut Vec<TokenWithSpan>) {
