@@ -15,6 +15,7 @@ use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, assign, text
 use crate::error_mapping::sql_error;
 use crate::expr::{Input, Request};
 use crate::plan::cache::{CacheKey, Cached};
+use crate::plan::object_names;
 use crate::plan::scalar::{Evaluator, Scalar, ScalarSyntax};
 use crate::plan::{ParameterType, Scope, fields_of};
 
@@ -117,7 +118,18 @@ impl Evaluator<'_> {
                 return Ok(scope.resources.row_ids.take(now, 1).next().into());
             }
         };
-        given.assign(column, &scope.format)
+        self.with_object_name(given, column.pg_type)?.assign(column, &scope.format)
+    }
+
+    /// See [`object_names::for_assignment`].
+    fn with_object_name(&self, given: Given, to: PgType) -> Result<Given, SqlError> {
+        let (value, from) = match given {
+            Given::Value(value, from) => (value, from),
+            Given::Text(name) if to.is_oid() => (name.into(), PgType::Unknown),
+            text @ Given::Text(_) => return Ok(text),
+        };
+        object_names::for_assignment(self.scope, value, from, to)
+            .map(|(value, of)| Given::Value(value, of))
     }
 
     fn parameter(&self, position: usize) -> Result<Given, SqlError> {
@@ -141,7 +153,7 @@ impl Evaluator<'_> {
                 Given::Value(self.evaluate(&scalar, &[]).await?, scalar.pg_type)
             }
         };
-        match given {
+        match self.with_object_name(given, pg_type)? {
             given if !pg_type.is_array() => given.assign(
                 &ColumnInfo { id: 0, name, pg_type, nullable: true, default: None },
                 format,

@@ -166,6 +166,9 @@ fn arguments(
         };
         arguments.push(match pg_type {
             PgType::Unknown => value,
+            _ if pg_type.is_oid() && pg_type != PgType::Oid => {
+                build::call(&format!("{}in", pg_type.typname()), vec![value])
+            }
             _ => build::cast(value, build::data_type(pg_type)),
         });
     }

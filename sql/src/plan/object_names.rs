@@ -11,7 +11,7 @@ use datafusion::common::cast::{as_list_array, as_struct_array};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
@@ -19,10 +19,11 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, LogicalPlan, Projection, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
 };
-use meridian_sql_types::PgType;
+use meridian_sql_types::{PgType, SqlError};
 
 use super::Scope;
 use super::analyze::cast;
+use crate::error_mapping::sql_error;
 use crate::tree::{PlanTree, Tree};
 
 fn may_have_ids(field: &Field) -> bool {
@@ -44,6 +45,54 @@ fn name_of(scope: &Scope, expr: &Expr, schema: &DFSchema) -> Option<(Expr, PgTyp
         }
     };
     Some((Expr::ScalarFunction(ScalarFunction::new_udf(output, vec![expr.clone()])), own))
+}
+
+/// Prepares a single value for its assignment to a type, which may need its name or its id.
+pub(crate) fn for_assignment(
+    scope: &Scope,
+    value: ScalarValue,
+    from: PgType,
+    to: PgType,
+) -> Result<(ScalarValue, PgType), SqlError> {
+    let has_names = |it: PgType| it.is_oid() && it != PgType::Oid;
+    let (of, suffix, returns) = match value {
+        ScalarValue::UInt32(Some(_)) if has_names(from) && to.is_string() => {
+            (from, "out", PgType::Text)
+        }
+        // The result of a query has the name.
+        ScalarValue::Utf8(Some(_)) if has_names(from) && !to.is_string() => (from, "in", from),
+        ScalarValue::Utf8(Some(_)) if has_names(to) => (to, "in", to),
+        _ => return Ok((value, from)),
+    };
+    let Some(function) = scope.session.scalar_functions().get(&format!("{}{suffix}", of.typname()))
+    else {
+        return Ok((value, from));
+    };
+    let result = value.to_array().and_then(|it| invoke(function, it, returns, &Arc::default()));
+    Ok((
+        result
+            .and_then(|it| ScalarValue::try_from_array(&it, 0))
+            .map_err(|error| sql_error(&error))?,
+        returns,
+    ))
+}
+
+/// Applies an input or output function.
+fn invoke(
+    function: &ScalarUDF,
+    values: ArrayRef,
+    returns: PgType,
+    options: &Arc<ConfigOptions>,
+) -> Result<ArrayRef> {
+    let number_rows = values.len();
+    let call = ScalarFunctionArgs {
+        arg_fields: vec![Arc::new(Field::new("value", values.data_type().clone(), true))],
+        args: vec![values.into()],
+        number_rows,
+        return_field: Arc::new(returns.field("result", true)),
+        config_options: Arc::clone(options),
+    };
+    function.invoke_with_args(call)?.into_array(number_rows)
 }
 
 /// Where a value has object ids, and their output functions.
@@ -81,17 +130,7 @@ impl Output {
         };
         Ok(match self {
             Self::Function(_) if values.is_empty() => new_empty_array(&DataType::Utf8),
-            Self::Function(function) => {
-                let number_rows = values.len();
-                let call = ScalarFunctionArgs {
-                    arg_fields: vec![field("id", &values)],
-                    args: vec![values.into()],
-                    number_rows,
-                    return_field: Arc::new(PgType::Text.field("name", true)),
-                    config_options: Arc::clone(options),
-                };
-                function.invoke_with_args(call)?.into_array(number_rows)?
-            }
+            Self::Function(function) => invoke(function, values, PgType::Text, options)?,
             Self::Elements(output) => {
                 let (element, offsets, ids, nulls) = as_list_array(&values)?.clone().into_parts();
                 let names = output.apply(ids, options)?;

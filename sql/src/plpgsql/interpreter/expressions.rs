@@ -101,6 +101,10 @@ impl<'r> Run<'r> {
         executor: &mut dyn Executor,
         of: &'r Expression,
     ) -> Result<Option<String>, SqlError> {
-        self.evaluate(executor, of).await?.text(&executor.context().format())
+        let mut value = self.evaluate(executor, of).await?;
+        if value.pg_type.is_oid() {
+            value = Typed::new(PgType::Text, self.convert(executor, &value, PgType::Text)?);
+        }
+        value.text(&executor.context().format())
     }
 }

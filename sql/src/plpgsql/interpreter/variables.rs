@@ -15,6 +15,7 @@ use super::Run;
 use crate::error_mapping::sql_error;
 use crate::expr::{column_of, value_at};
 use crate::plan::Parameters;
+use crate::plan::object_names::for_assignment;
 use crate::plpgsql::Executor;
 use crate::plpgsql::budget::Budget;
 use crate::plpgsql::program::{Expression, Kind, Part, Target, Use, Variable};
@@ -244,6 +245,19 @@ impl<'r> Run<'r> {
         to: PgType,
     ) -> Result<ScalarValue, SqlError> {
         let format = executor.context().format();
+        let named;
+        let given = if (given.pg_type.is_oid() || to.is_oid()) && !self.replays_release() {
+            let (value, pg_type) = for_assignment(
+                &executor.context().scope(),
+                given.value.clone(),
+                given.pg_type,
+                to,
+            )?;
+            named = Typed::new(pg_type, value);
+            &named
+        } else {
+            given
+        };
         if given.value.data_type().is_null() || check(given.pg_type, to, "").is_ok() {
             return assign(&given.value, given.pg_type, to, "value", &format);
         }
@@ -344,7 +358,7 @@ impl<'r> Run<'r> {
         }
         self.values[target.variable] = match (&own.kind, &target.field) {
             (Kind::Of(pg_type), _) => {
-                let value = if given.pg_type == *pg_type {
+                let value = if given.pg_type == *pg_type && !pg_type.is_oid() {
                     given.value
                 } else {
                     self.convert(executor, &given, *pg_type)?

@@ -28,7 +28,7 @@ use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, Expr, FunctionArguments, Ident, ObjectName, Query, Select, SelectItem,
     SetExpr, SetOperator, TableFactor, Value, VisitorMut,
 };
-use meridian_sql_parser::walk::WalkMut;
+use meridian_sql_parser::walk::{WalkMut, visit_expressions_mut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError};
 
@@ -41,6 +41,19 @@ use crate::system::pg_catalog::definition;
 pub fn rewrite_query(query: &mut Query) -> Result<(), SqlError> {
     let _ = query.walk_mut(&mut Dialect);
     Ok(())
+}
+
+/// Rewrites the casts to object id types in an expression that stands alone. A stored expression has
+/// the id as a constant, and needs no catalog for it.
+pub(crate) fn rewrite_casts(expr: &mut Expr) {
+    let _: ControlFlow<()> = visit_expressions_mut(expr, |expr| {
+        if let Expr::Cast { expr: inner, .. } = expr
+            && !matches!(inner.as_ref(), Expr::Value(it) if it.clone().into_string().is_some_and(|it| it.parse::<u32>().is_ok()))
+        {
+            cast(expr);
+        }
+        ControlFlow::Continue(())
+    });
 }
 
 /// The name without its schema, if that is `pg_catalog` or none.
