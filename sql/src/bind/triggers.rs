@@ -78,9 +78,8 @@ impl Operation {
                     .collect()
             }
             Action::Update { assignments, .. } => vec![update(assignments)],
-            Action::Delete { is_truncate: true, .. } => {
-                vec![Self { event: TriggerEvent::Truncate, columns: Vec::new() }]
-            }
+            // TRUNCATE fires the triggers of all its tables together.
+            Action::Delete { is_truncate: true, .. } => Vec::new(),
             Action::Delete { .. } => vec![Self::DELETE],
         }
     }
@@ -100,9 +99,5 @@ impl BoundWrite {
     /// Its operation with this event, if it fires triggers.
     pub(crate) fn operation(&self, event: TriggerEvent) -> Option<&Operation> {
         self.operations.iter().find(|it| it.event == event)
-    }
-
-    pub(crate) fn is_truncate(&self) -> bool {
-        matches!(self.action, Action::Delete { is_truncate: true, .. })
     }
 }

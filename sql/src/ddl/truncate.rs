@@ -35,6 +35,11 @@ pub(super) async fn truncate(
         context.scope().require(table.id, "D")?;
         table_locks::lock(context, table, TableMode::AccessExclusive).await?;
     }
+    // No trigger runs while only some of the tables are empty, because it could leave orphans.
+    write::fire_for_truncate(context, &tables, true).await?;
+    for table in &tables {
+        write::count(context, Unbound::truncate(&full_name(table)), &Parameters::default()).await?;
+    }
     if matches!(truncate.identity, Some(ast::TruncateIdentityOption::Restart)) {
         for table in &tables {
             let owned: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
@@ -43,10 +48,7 @@ pub(super) async fn truncate(
             }
         }
     }
-    // An AFTER trigger takes its numbers from the restarted sequences.
-    for table in &tables {
-        write::count(context, Unbound::truncate(&full_name(table)), &Parameters::default()).await?;
-    }
+    write::fire_for_truncate(context, &tables, false).await?;
     for notice in notices {
         context.notice(notice);
     }

@@ -25,4 +25,5 @@ mod writer;
 pub(crate) use copy_from::{CopyProgress, copy, lock_copied};
 pub(crate) use deferred::check_deferred;
 pub(crate) use run::{count, run};
+pub(crate) use triggers::fire_for_truncate;
 pub(crate) use writer::limit_memory;

@@ -52,7 +52,11 @@ pub(super) async fn run(work: &Work<'_>, changes: &mut Changes) -> Result<(), Qu
             }
         }
     }
-    for orphans in forbidden {
+    for mut orphans in forbidden {
+        if orphans.action == NoAction && !work.staged().triggers.is_empty() {
+            // The changes may have reached the transaction since, for a trigger.
+            orphans.forget_replaced(work, changes).await?;
+        }
         let (stored, written) = orphans.find(work, changes, false).await?;
         if let Some(row) = stored.into_rows().chain(written.into_rows()).next() {
             let values = orphans.reference.values_of(&row?);

@@ -190,9 +190,8 @@ async fn attempt(
     // A referential action may fire the triggers of another table.
     let may_write = routines.iter().any(|it| it.is_function() && !it.is_stable())
         || bound.writes().any(|it| !(it.operations.is_empty() && it.table.referenced.is_empty()));
-    let writes_first = bound.writes().any(|write| {
-        !write.is_truncate() && write.triggers().any(|it| it.is_before && !it.is_for_rows)
-    });
+    let writes_first =
+        bound.writes().any(|write| write.triggers().any(|it| it.is_before && !it.is_for_rows));
     if bound.parts.len() > 1
         || Routine::mix_volatility(routines)
         || may_write && reads_late

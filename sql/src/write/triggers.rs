@@ -8,14 +8,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use meridian_sql_catalog::TriggerEvent;
+use futures::future::BoxFuture;
+use meridian_sql_catalog::{TableInfo, TriggerEvent};
 use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{SqlError, SqlState};
 
+use super::run::block_txn;
 use super::work::Work;
 use crate::bind::{BoundTable, BoundTrigger, Operation};
+use crate::context::StatementContext;
 use crate::error_mapping::sql_error;
 use crate::expr::{Request, Row, TriggerCall, value_at};
+use crate::plan::Parameters;
 
 /// OLD and NEW. Further values may follow the table's columns.
 type Versions<'r> = [Option<&'r [ScalarValue]>; 2];
@@ -126,7 +130,11 @@ impl<'f> Firing<'f> {
         if !self.work.staged().triggers.begun.insert((self.table.info.id, self.operation.event)) {
             return Ok(());
         }
-        for trigger in self.triggers(true, false) {
+        self.fire_for_statement(true).await
+    }
+
+    async fn fire_for_statement(self, is_before: bool) -> Result<(), SqlError> {
+        for trigger in self.triggers(is_before, false) {
             if let Some(call) = self.call(trigger, [None, None]).await? {
                 fire(self.work, call).await?;
             }
@@ -203,4 +211,26 @@ pub(super) async fn fire_queued(work: &Work<'_>, queue: TriggerQueue) -> Result<
         fire(work, call).await?;
     }
     Ok(())
+}
+
+/// Fires the BEFORE or the AFTER triggers of the tables that a TRUNCATE empties.
+pub(crate) async fn fire_for_truncate(
+    context: &mut StatementContext,
+    tables: &[Arc<TableInfo>],
+    is_before: bool,
+) -> Result<(), SqlError> {
+    let (scope, txn, none) = (context.scope(), block_txn(context)?, Parameters::default());
+    let (execution, mut requests) = context.execution();
+    let work = Work::new(&execution, &scope, &none, &txn);
+    let operation = Operation { event: TriggerEvent::Truncate, columns: Vec::new() };
+    let fired: BoxFuture<'_, Result<(), SqlError>> = Box::pin(async {
+        for table in tables {
+            let table = BoundTable::of(&scope, table)?;
+            Firing { work: &work, table: &table, operation: &operation }
+                .fire_for_statement(is_before)
+                .await?;
+        }
+        Ok(())
+    });
+    context.serve(&mut requests, fired).await
 }

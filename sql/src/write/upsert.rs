@@ -71,6 +71,11 @@ impl<'u> Upsert<'u> {
         if !(is_last || work.is_row_by_row || self.pending.len() == LOOKUPS) {
             return Ok(());
         }
+        if work.is_row_by_row {
+            // The earlier rows are in the transaction, where a trigger or a function may have changed them.
+            self.taken.clear();
+            self.vacated.clear();
+        }
         let (conflicts, stored) = self.look_up(work, table).await?;
         for (row, Conflict { keys, existing }) in
             std::mem::take(&mut self.pending).into_iter().zip(conflicts)

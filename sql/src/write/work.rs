@@ -115,7 +115,7 @@ impl<'w> Work<'w> {
                 let uses_tables =
                     self.execution.routines.ask(Request::UsesTables(trigger.function)).await?
                         == true.into();
-                self.is_row_by_row |= uses_tables && trigger.is_before && !write.is_truncate();
+                self.is_row_by_row |= uses_tables && trigger.is_before;
             }
         }
         if let Some(copied) = copied {

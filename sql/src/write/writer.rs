@@ -193,7 +193,7 @@ impl<'w> TableWriter<'w> {
             let message = "a function that writes is not supported in a view's check option";
             return Err(SqlError::unsupported(message).into());
         }
-        if !write.is_truncate() {
+        if !matches!(write.action, Action::Delete { is_truncate: true, .. }) {
             let is_delete = matches!(write.action, Action::Delete { .. });
             Box::pin(check_related(work, &write.table.info, &mut changes, is_delete)).await?;
         }
