@@ -71,7 +71,8 @@ pub(crate) use self::last_commit::LastCommit;
 pub use self::retries::RetryCounter;
 
 /// The settings that say what a statement means.
-const PLANNING: [&str; 6] = [
+const PLANNING: [&str; 7] = [
+    "IntervalStyle",
     "role",
     "TimeZone",
     "DateStyle",
