@@ -45,7 +45,6 @@ use super::{decorrelate, domains, object_names, type_of, user_objects};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::plan;
-use crate::rewrite::catalog_queries::rewrite_casts;
 use crate::rewrite::dialect::rewrite_expression;
 use crate::rewrite::{join_using, resolve_names};
 
@@ -198,7 +197,6 @@ impl Scope {
     ) -> Result<Expr, SqlError> {
         limits::syntax::check(&expression)?;
         rewrite_expression(&mut expression);
-        rewrite_casts(&mut expression);
         user_objects::resolve(self, &mut expression)?;
         let planner = SqlToRel::new_with_options(self, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());

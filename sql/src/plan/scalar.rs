@@ -26,6 +26,7 @@ use super::template::is_shared;
 use crate::error_mapping::sql_error;
 use crate::exec::rows::nullable;
 use crate::expr::{Inputs, Lowered, Routine, Routines, Row};
+use crate::rewrite::catalog_queries::rewrite_casts;
 use crate::rewrite::rewritten;
 use crate::tree::Tree;
 
@@ -80,7 +81,11 @@ impl ScalarSyntax {
         }
         let mut schema = DFSchema::empty();
         if self.tables.is_empty() {
-            return Ok((scope.analyzed(self.expr.clone(), &schema, fields)?, schema));
+            let mut expr = self.expr.clone();
+            if !self.is_stored {
+                rewrite_casts(&mut expr);
+            }
+            return Ok((scope.analyzed(expr, &schema, fields)?, schema));
         }
         for (alias, table) in &self.tables {
             let own = DFSchema::try_from_qualified_schema(

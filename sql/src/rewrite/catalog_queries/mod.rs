@@ -43,8 +43,8 @@ pub fn rewrite_query(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Rewrites the casts to object id types in an expression that stands alone. A stored expression has
-/// the id as a constant, and needs no catalog for it.
+/// Rewrites the casts to object id types in an expression that stands alone. A constant id needs
+/// no catalog, and stays.
 pub(crate) fn rewrite_casts(expr: &mut Expr) {
     let _: ControlFlow<()> = visit_expressions_mut(expr, |expr| {
         if let Expr::Cast { expr: inner, .. } = expr
