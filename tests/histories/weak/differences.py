@@ -67,7 +67,7 @@ class Difference:
         if (observed, expected) == ("LOCK TABLE", "55P03") and len(running) > 1:
             return "NOWAIT passes a request that waits for its transaction"
         if expected == DEADLOCK and any(event.result.error == DEADLOCK for event in events):
-            return "a deadlock of table locks fails its youngest transaction, not the last requester"
+            return "a deadlock of table locks fails the youngest transaction, not the requester"
         table = written_table(self.step)
         others = [event for event in events if event.step.session != self.step.session]
         writes = [e.step.sql for e in others if written_table(e.step) == table and has_written(e)]
