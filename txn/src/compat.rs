@@ -105,7 +105,7 @@ impl From<Mode> for LockMode {
 impl From<LockMode> for Mode {
     fn from(mode: LockMode) -> Self {
         match mode.row {
-            _ if mode.writes != Columns::NONE => Self::Exclusive,
+            _ if mode.writes != Columns::NONE || mode.changes_definition() => Self::Exclusive,
             Some(RowLock::NoKeyUpdate | RowLock::Update) => Self::Update,
             Some(RowLock::KeyShare | RowLock::Share) | None => Self::Shared,
         }

@@ -11,6 +11,7 @@ use meridian_txn::Mode;
 
 use super::comment::Found;
 use super::dependents::{self, Thing};
+use super::locks::lock_rows;
 use super::roles::{self, role};
 use super::{database, properties, schema, transaction, user_types};
 use crate::context::StatementContext;
@@ -178,6 +179,9 @@ pub(super) async fn grant(
     }
     for (key, securable, name) in objects {
         let (txn, letters) = (transaction(context)?, letters(statement, securable)?);
+        // ALTER TABLE and DROP wait for this lock. Otherwise they would make the commit fail.
+        let table = context.catalog().table_by_id(key.on.relation).cloned();
+        lock_rows(context, &*txn, table.as_deref().filter(|it| !it.is_system())).await?;
         properties::lock(context, &*txn, &key, Mode::Update).await?;
         let grantors = grantors(context, statement, (&key, securable, name), &letters)?;
         let mut access = context.catalog().access(&key);

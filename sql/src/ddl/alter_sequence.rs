@@ -85,7 +85,9 @@ async fn change(
     } else if clauses.options.is_empty() && old.pg_type == new.pg_type {
         None
     } else {
-        Some(context.resources().sequences.position(&**context.tablets(), sequence).await?.last)
+        let (sequences, tablets) = (&context.resources().sequences, &**context.tablets());
+        sequences.release_blocks(tablets, context.sequence_caller(), sequence).await?;
+        Some(sequences.position(tablets, sequence).await?.last)
     };
     if let Some(value) = position.filter(|value| !(new.min..=new.max).contains(value)) {
         let message = match value < new.min {
@@ -99,14 +101,7 @@ async fn change(
     sequence::replace(context, &*transaction(context)?, old, new)?;
     match position {
         Some(value) if clauses.restarts => restart(context, old, value),
-        Some(_) => {
-            context
-                .resources()
-                .sequences
-                .release_block(&**context.tablets(), context.sequence_caller(), sequence)
-                .await?;
-            void_blocks(context, old, context.resources().sequences.restart_of(sequence.1))
-        }
+        Some(_) => void_blocks(context, old, context.resources().sequences.restart_of(sequence.1)),
         None => Ok(()),
     }
 }

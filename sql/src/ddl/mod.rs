@@ -88,7 +88,7 @@ use meridian_sql_parser::Kind;
 use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_txn::{Mode, TableMode, new_table, table_range};
+use meridian_txn::{Mode, TableMode, new_table};
 
 use self::locks::{lock_expected, lock_free_name, lock_rows, lock_values};
 use crate::context::StatementContext;
@@ -501,7 +501,7 @@ async fn change_table(
     new: TableInfo,
 ) -> Result<(), SqlError> {
     if !context.catalog_changes().has_created(old.id) {
-        let locked = txn.lock(&table_range(old.root), context.lock_wait()).await;
+        let locked = txn.lock_to_alter(old.root, context.lock_wait()).await;
         locked.map_err(|error| txn_error(&error))?;
     }
     let version = context.catalog_changes().version_of(old) + 1;

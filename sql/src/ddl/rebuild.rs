@@ -12,9 +12,12 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_catalog::{CatalogSnapshot, Property, SequenceInfo, Subject, TableInfo, store};
+use meridian_sql_catalog::{
+    CatalogSnapshot, Property, PropertyKey, SequenceInfo, Subject, TableInfo, store,
+};
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
+use meridian_txn::Mode;
 
 use super::alter::select_from;
 use super::backfill::add_entries;
@@ -73,6 +76,7 @@ async fn recreate(
     let (txn, Rebuild { mut new, place, converted }) = (transaction(context)?, how);
     let indexes: Vec<_> = before.indexes_of(table.id).cloned().collect();
     lock_rows(context, &*txn, [table].into_iter().chain(&indexes).map(AsRef::as_ref)).await?;
+    properties::lock(context, &*txn, &PropertyKey::access(table.id), Mode::Update).await?;
     // From here on no other transaction changes the rows.
     change_table(context, &*txn, table, TableInfo::clone(table)).await?;
     // The ids of added columns follow from the version, so that goes on.

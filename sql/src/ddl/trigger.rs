@@ -34,7 +34,7 @@ fn table_named(scope: &Scope, name: &ast::ObjectName) -> Result<Arc<TableInfo>, 
     refuse_system(&table).map(|()| table)
 }
 
-/// Changes the triggers of a table, which waits for the transactions that use its rows.
+/// Changes the triggers of a table, which waits for the transactions that rely on its definition.
 async fn change(
     context: &mut StatementContext,
     table: u64,

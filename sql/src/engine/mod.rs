@@ -24,6 +24,7 @@ use crate::session::{ForwardService, Session};
 use crate::tablets::Tablets;
 use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::cluster::{ClusterTablets, FragmentService, SERVICE};
+use crate::tablets::sequence_service::{SEQUENCE_BLOCKS, SequenceService};
 use crate::{ddl, session};
 
 /// The SQL engine of one node.
@@ -55,6 +56,8 @@ impl Engine {
         let registry = Arc::clone(&engine.resources.connections);
         let activity = ActivityService { node: weak.clone(), registry };
         node.registry().register(ACTIVITY, Arc::new(activity));
+        let sequences = SequenceService(Arc::clone(&engine.resources.sequences));
+        node.registry().register(SEQUENCE_BLOCKS, Arc::new(sequences));
         node.set_procedures(Arc::new(Reexecutor::new(weak.clone(), resources.clone())));
         node.env().spawn(CatalogCache::maintain(
             Arc::downgrade(&engine.resources.catalog),

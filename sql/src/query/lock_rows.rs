@@ -60,6 +60,8 @@ pub(crate) struct LockRows<'r> {
     candidates: Option<Rows>,
     /// How many candidates are locked together.
     chunk_rows: usize,
+    /// Whether the transaction relies on the definitions of the marked tables until it commits.
+    keeps_definitions: bool,
     /// How many more rows OFFSET leaves out, and how many more are locked, including those.
     skipped: usize,
     wanted: usize,
@@ -83,14 +85,17 @@ impl<'r> LockRows<'r> {
             codecs: Vec::new(),
             candidates: None,
             chunk_rows: chunk_rows.min(KEYS_PER_REQUEST),
+            keeps_definitions: true,
             skipped: 0,
             wanted: usize::MAX,
             rechecked: BTreeMap::new(),
         }
     }
 
-    /// All rows, within the session's memory limit.
+    /// All rows of a query with a FOR clause, within the session's memory limit. Under READ COMMITTED,
+    /// later statements may use newer definitions, so its locks delay no schema change.
     pub(super) async fn collect(mut self, shape: &Shape) -> Result<RowSet, QueryError> {
+        self.keeps_definitions = self.run.execution.snapshot.is_none_or(|it| it.is_repeatable);
         let memory =
             MemoryConsumer::new("Locked rows").register(&self.run.execution.runtime().memory_pool);
         let mut all = RowSet::new(&shape.schema);
@@ -150,7 +155,9 @@ impl<'r> LockRows<'r> {
     async fn start(&mut self) -> Result<Option<Candidate>, QueryError> {
         let (InTransaction { execution, evaluator, txn }, plans) = (self.run, self.plans);
         for Mark { table, .. } in &plans.marks {
-            txn.planned_under(table.id, table.version)?;
+            if self.keeps_definitions {
+                txn.planned_under(table.id, table.version)?;
+            }
             self.codecs.push(codec::row_codec(table)?);
         }
         if let Some(bounds) = &plans.bounds {
@@ -216,6 +223,7 @@ impl<'r> LockRows<'r> {
         select: impl Fn(&Candidate) -> bool,
     ) -> impl Future<Output = Result<Vec<Candidate>, QueryError>> {
         let (run, under, mark) = (self.run, &self.under, &self.plans.marks[number]);
+        let keeps_definition = self.keeps_definitions;
         async move {
             let key = |it: &Candidate| it.keys[number].clone().filter(|_| select(it));
             let keys: Vec<_> = chunk.iter().filter_map(key).collect();
@@ -223,7 +231,8 @@ impl<'r> LockRows<'r> {
                 return Ok(chunk);
             }
             let needs_values = chunk.iter().any(|it| it.row.is_none());
-            let mut found = lock_keys(run, under, mark, &keys, needs_values).await?.into_iter();
+            let locked = lock_keys(run, under, (mark, keeps_definition), &keys, needs_values);
+            let mut found = locked.await?.into_iter();
             let mut kept = Vec::with_capacity(chunk.len());
             for mut candidate in chunk {
                 let locked = key(&candidate).and_then(|_| found.next());
@@ -300,7 +309,7 @@ impl<'r> LockRows<'r> {
 async fn lock_keys(
     run: InTransaction<'_>,
     under: &Under,
-    Mark { table, lock }: &Mark,
+    (Mark { table, lock }, keeps_definition): (&Mark, bool),
     keys: &[Vec<u8>],
     needs_values: bool,
 ) -> Result<Vec<LockedRow>, QueryError> {
@@ -313,6 +322,7 @@ async fn lock_keys(
         let unique = indexes.filter(|it| it.index.is_some_and(|it| it.unique));
         let columns = Columns::of(unique.flat_map(|it| it.key_columns()).map(|it| it.id));
         let mode = row_lock.map_or(LockMode::NONE, |_| LockMode::new(row_lock, columns));
+        let mode = if keeps_definition { mode } else { mode.under_any_definition() };
         let mut request = row_versions::request(table, snapshot.at, mode);
         request.returns_unchanged = needs_values;
         request

@@ -99,6 +99,10 @@ impl Transaction for InDatabase {
         self.inner.lock(range, wait).await
     }
 
+    async fn lock_to_alter(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+        self.inner.lock_to_alter(table, wait).await
+    }
+
     async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
         self.inner.lock_to_drop(table, wait).await
     }

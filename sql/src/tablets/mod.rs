@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 pub mod fragment;
 pub(crate) mod lease;
 pub(crate) mod row_ids;
+pub(crate) mod sequence_service;
 pub(crate) mod sequences;
 pub(crate) mod serialization;
 pub(crate) mod write_counts;
@@ -101,6 +102,11 @@ pub trait Transaction: Debug + Send + Sync {
 
     /// Locks a range exclusively until the transaction ends.
     async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError>;
+
+    /// Locks a root table against every transaction that relies on its definition.
+    async fn lock_to_alter(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+        self.lock(&table_range(table), wait).await
+    }
 
     /// Locks a root table that the transaction drops, except for tablets whose nodes are gone.
     async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {

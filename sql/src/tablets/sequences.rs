@@ -25,10 +25,11 @@ use meridian_sql_catalog::{
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{Age, CommitProtocol, Mode, TxnError, Wait};
+use serde::{Deserialize, Serialize};
 
-use super::Tablets;
 use super::backoff::Backoff;
 use super::catalog_cache::read_row;
+use super::{Tablets, sequence_service};
 use crate::error_mapping::txn_error;
 
 /// The size of a first block, and the largest.
@@ -60,8 +61,8 @@ impl Restart {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Block {
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Block {
     next: i64,
     left: u64,
     increment: i64,
@@ -131,18 +132,27 @@ impl Sequences {
         Ok(Position { last: used.unwrap_or(stored.last), ..stored })
     }
 
-    /// Gives up this engine's block, and returns its unused values if no later block exists.
-    pub(crate) async fn release_block(
+    /// Stops handing out the values of a block.
+    pub(super) fn give_up(&self, key: (u64, u64)) -> Option<Block> {
+        self.lock().remove(&key)
+    }
+
+    /// Takes the blocks from all engines that answer, and returns the unused values of the latest.
+    pub(crate) async fn release_blocks(
         &self,
         tablets: &dyn Tablets,
         caller: Caller,
         (sequence, generation): (&SequenceInfo, u64),
     ) -> Result<(), SqlError> {
-        let mut block = self.lock().remove(&(sequence.id, generation));
-        self.change(tablets, caller, (sequence.id, generation), |stored| {
+        let key = (sequence.id, generation);
+        let mut blocks = Vec::from_iter(self.give_up(key));
+        if let Some(node) = tablets.node() {
+            blocks.extend(sequence_service::recall_blocks(node, key).await);
+        }
+        self.change(tablets, caller, key, |stored| {
             let stored = stored.unwrap_or(Position { last: sequence.start, taken: false });
             // Only the first attempt returns values: after an unknown outcome, they may be in use again.
-            let used = block.take().and_then(|block| block.last_used(sequence, stored));
+            let used = blocks.drain(..).find_map(|block| block.last_used(sequence, stored));
             Ok(Position { last: used.unwrap_or(stored.last), ..stored })
         })
         .await

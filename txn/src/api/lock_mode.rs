@@ -25,27 +25,54 @@ impl RowLock {
     }
 }
 
-/// The mode of a lock. Two modes conflict if their row locks do, or if one writes a column that the
-/// other reads. A transaction locks columns for writing only during its commit.
+/// What the holder of a lock needs of the table's definition until it commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Definition {
+    Unused,
+    Used,
+    Changed,
+}
+
+/// The mode of a lock. Two modes conflict if their row locks do, if one writes a column that the
+/// other reads, or if one changes a definition that the other uses. A transaction locks columns for
+/// writing only during its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LockMode {
     pub(crate) row: Option<RowLock>,
     pub(crate) reads: Columns,
     pub(crate) writes: Columns,
+    definition: Definition,
 }
 
 impl LockMode {
     /// Conflicts with nothing.
     pub const NONE: Self = Self::new(None, Columns::NONE);
+    /// For a schema change. It conflicts with all locks except those that hold
+    /// [under any definition](Self::under_any_definition).
+    pub(crate) const ALTER: Self =
+        Self { definition: Definition::Changed, ..Self::new(None, Columns::ALL) };
     pub(crate) const EXCLUSIVE: Self =
-        Self { row: Some(RowLock::Update), reads: Columns::ALL, writes: Columns::ALL };
+        Self { row: Some(RowLock::Update), writes: Columns::ALL, ..Self::ALTER };
 
     /// A lock for reading columns. A row lock of at least [`RowLock::Share`] covers all columns.
     #[must_use]
     pub const fn new(row: Option<RowLock>, reads: Columns) -> Self {
         let reads =
             if matches!(row, None | Some(RowLock::KeyShare)) { reads } else { Columns::ALL };
-        Self { row, reads, writes: Columns::NONE }
+        let definition =
+            if matches!(reads, Columns::NONE) { Definition::Unused } else { Definition::Used };
+        Self { row, reads, writes: Columns::NONE, definition }
+    }
+
+    /// The same lock on rows, which lets the table's definition change. The holder must not rely on
+    /// that definition after its statement.
+    #[must_use]
+    pub fn under_any_definition(self) -> Self {
+        Self { definition: Definition::Unused, ..self }
+    }
+
+    pub(crate) fn changes_definition(self) -> bool {
+        self.definition == Definition::Changed
     }
 
     /// The lock for committing a change of these columns.
@@ -65,11 +92,14 @@ impl LockMode {
         self.row.zip(other.row).is_some_and(|(own, other)| own.conflicts(other))
             || self.reads.overlaps(other.writes)
             || self.writes.overlaps(other.reads)
+            || self.changes_definition() && other.definition != Definition::Unused
+            || other.changes_definition() && self.definition != Definition::Unused
     }
 
     pub(crate) fn union(self, other: Self) -> Self {
         let (reads, writes) = (self.reads.union(other.reads), self.writes.union(other.writes));
-        Self { row: self.row.max(other.row), reads, writes }
+        let definition = self.definition.max(other.definition);
+        Self { row: self.row.max(other.row), reads, writes, definition }
     }
 
     pub(crate) fn covers(self, other: Self) -> bool {

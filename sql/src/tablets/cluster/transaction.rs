@@ -134,6 +134,10 @@ impl Transaction for ClusterTransaction {
         self.inner.lock(range, wait).await
     }
 
+    async fn lock_to_alter(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+        self.inner.lock_to_alter(&meridian_txn::table_range(table), wait).await
+    }
+
     async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
         self.inner.lock_to_drop(table, wait).await
     }

@@ -230,7 +230,6 @@ fn probes(all: impl IntoIterator<Item = (NodeId, Party)>, confirms: Option<u64>)
         .collect()
 }
 
-/// One line for each wait of a cycle.
 fn describe(cycle: &[Edge], processes: &BTreeMap<Party, i32>) -> String {
     let name = |party: &Party| match (processes.get(party), party) {
         (Some(process), _) => format!("process {process}"),
@@ -239,8 +238,13 @@ fn describe(cycle: &[Edge], processes: &BTreeMap<Party, i32>) -> String {
             format!("a session of node {}", id.gateway.get())
         }
     };
-    let waits =
-        cycle.iter().filter_map(|it| Some((name(&it.from), &it.request.as_ref()?.resource)));
+    let wait = |it: &Edge| Some((name(&it.from), it.request.as_ref()?.resource.clone()));
+    describe_cycle(&cycle.iter().filter_map(wait).collect::<Vec<_>>())
+}
+
+/// One line for each waiter of a cycle, with what it waits for.
+pub(crate) fn describe_cycle(waits: &[(String, Resource)]) -> String {
+    let waits = waits.iter().cloned();
     let lines =
         waits.clone().zip(waits.cycle().skip(1)).map(|((mut waiter, resource), (next, _))| {
             waiter[..1].make_ascii_uppercase();

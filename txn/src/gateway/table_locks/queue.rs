@@ -116,6 +116,23 @@ impl Queue {
         (ahead.filter(conflicts).collect(), true)
     }
 
+    /// An earlier request of one of this node's sessions that waits for `claim`'s session, and holds
+    /// a lock that `claim` would wait for. Claims of other nodes may be outdated, so they do not count.
+    pub(super) fn opposing_upgrade(&self, claim: &Claim) -> Option<&Claim> {
+        let blocks = |holder: &Claim, waiter: &Claim| {
+            holder.held.iter().any(|held| held.conflicts(waiter.mode))
+        };
+        let earlier = self.by_relation.get(&claim.relation)?.range(..claim.ticket).map(|it| it.1);
+        let waiting = earlier.filter(|it| {
+            it.expires.is_none() && matches!(it.stage, Stage::Queued | Stage::Overtaking)
+        });
+        waiting.map(|it| &it.claim).find(|other| {
+            other.ticket.session != claim.ticket.session
+                && blocks(other, claim)
+                && blocks(claim, other)
+        })
+    }
+
     /// All claims that are held or awaited.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (&Claim, Stage)> {
         let all = self.by_relation.values().flat_map(BTreeMap::values);

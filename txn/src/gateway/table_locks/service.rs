@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::queue::{Claim, Stage};
 use crate::gateway::Node;
 use crate::gateway::deadlock::registry::Blockers;
-use crate::gateway::deadlock::search::{Party, Resource, Verdict};
+use crate::gateway::deadlock::search::{Party, Resource, Verdict, describe_cycle};
 
 /// How often a gateway renews a claim, and so the longest wait of one request.
 pub(super) const RENEWAL: Duration = Duration::from_secs(1);
@@ -43,7 +43,11 @@ pub(crate) async fn serve(node: &Node, claim: &Claim, step: Step) -> Answer {
     shared.lock().expire(now);
     let stage = match step {
         Step::Try if shared.lock().try_grant(claim, expires) => return Answer::Free,
-        Step::Try => return Answer::Blocked,
+        // As in PostgreSQL, the later of two upgrades that wait for each other fails without a search.
+        Step::Try => {
+            let cycle = shared.lock().opposing_upgrade(claim).map(|other| describe([claim, other]));
+            return cycle.map_or(Answer::Blocked, Answer::Deadlock);
+        }
         Step::Wait => Stage::Queued,
         Step::Renew => Stage::Granted,
         Step::Release => Stage::Released,
@@ -54,6 +58,13 @@ pub(crate) async fn serve(node: &Node, claim: &Claim, step: Step) -> Answer {
         return Answer::Free;
     }
     node.env().timeout(RENEWAL, wait(node, claim, expires)).await.unwrap_or(Answer::Blocked)
+}
+
+fn describe(cycle: [&Claim; 2]) -> String {
+    let wait = |it: &Claim| {
+        (format!("process {}", it.process), Resource::Table(it.relation, it.mode, it.ticket))
+    };
+    describe_cycle(&cycle.map(wait))
 }
 
 async fn wait(node: &Node, claim: &Claim, expires: Option<Moment>) -> Answer {

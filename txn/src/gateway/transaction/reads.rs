@@ -134,6 +134,15 @@ impl Transaction {
         read_range(self, range, Mode::Exclusive, wait, 0).await.map(drop)
     }
 
+    /// As [`Self::lock`], for a change of the table's definition. Other transactions can still lock
+    /// rows [under any definition](LockMode::under_any_definition).
+    ///
+    /// # Errors
+    /// As for [`Self::lock`].
+    pub async fn lock_to_alter(&self, range: &KeyRange, wait: Wait) -> Result<()> {
+        read_range(self, range, LockMode::ALTER, wait, 0).await.map(drop)
+    }
+
     /// As [`Self::lock`], but other transactions can still read and lock the rows.
     ///
     /// # Errors
@@ -148,10 +157,11 @@ impl Transaction {
 async fn read_range(
     txn: &Transaction,
     range: &KeyRange,
-    mode: Mode,
+    mode: impl Into<LockMode>,
     wait: Wait,
     limit: u64,
 ) -> Result<BTreeMap<Vec<u8>, Row>> {
+    let mode = mode.into();
     if limit > 0 {
         txn.reads([range.clone()]);
     } else {
@@ -169,7 +179,7 @@ async fn read_range(
             let scan = ScanRequest { range: part.clone(), at: read, limit, reverse: false };
             Request::LockedScan { tablet, lock, scan }
         };
-        let mut locking = txn.locking(tablet, mode, wait)?;
+        let mut locking = txn.request_locks(tablet, mode, wait)?;
         locking.cover([part.clone()]);
         let page: ScanResult = match ask_locked(txn, &locking, request).await {
             Ok(page) => page,
