@@ -318,6 +318,12 @@ fn unsupported(text: &str) -> SqlError {
         let message = "INSERT, UPDATE and DELETE inside of WITH are not supported";
         return SqlError::unsupported(message);
     }
+    // DataFusion prints the whole node in Rust's debug form, which starts with its name.
+    if let Some((_, node)) = text.split_once("Unsupported ast node in sqltorel: ") {
+        let name = node.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
+        let name = name.to_uppercase();
+        return SqlError::unsupported(format!("{name} is not supported in this expression"));
+    }
     SqlError::unsupported(lower_first(&first_line(text)))
 }
 

@@ -104,6 +104,11 @@ pub trait Environment: Debug + Send + Sync {
     /// The next number of the node's own seeded random sequence.
     fn random(&self) -> u64;
 
+    /// A random number for keys and salts. In real time it does not follow from the seed.
+    fn secret(&self) -> u64 {
+        self.random()
+    }
+
     /// Takes the time that `work` costs.
     fn work(&self, work: Work) -> BoxFuture<'static, ()>;
 

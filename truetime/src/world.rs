@@ -431,6 +431,16 @@ impl Environment for NodeEnvironment {
         lock(&self.random).next_u64()
     }
 
+    fn secret(&self) -> u64 {
+        if !matches!(self.world.0.clockwork, Clockwork::Real { .. }) {
+            return self.random();
+        }
+        let mut bytes = [0; 8];
+        let drawn = getrandom::getrandom(&mut bytes);
+        assert!(drawn.is_ok(), "the operating system has no random numbers: {drawn:?}");
+        u64::from_le_bytes(bytes)
+    }
+
     fn work(&self, work: Work) -> BoxFuture<'static, ()> {
         let worked = &self.world.0.worked;
         let (count, by) = match work {

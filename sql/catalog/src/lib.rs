@@ -23,7 +23,10 @@ pub use model::access::{
 };
 pub use model::authority::{Authority, denied};
 pub use model::comment::Subject;
+pub use model::composite::CompositeType;
+pub use model::declarations::{DeclaredType, Signature};
 pub use model::difference::{Difference, Validity};
+pub use model::extension::ExtensionInfo;
 pub use model::guards::Guards;
 pub use model::procedure::{Argument, FunctionInfo, FunctionResult, ProcedureInfo};
 pub use model::property::{CLUSTER, ComputedIndex, Layout, Property, PropertyKey};

@@ -8,6 +8,7 @@ use meridian_sql_parser::inspect::called_functions;
 use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::PgType;
 
+use crate::model::composite::CompositeType;
 use crate::model::procedure::FunctionInfo;
 use crate::model::snapshot::CatalogSnapshot;
 use crate::model::user_type::TypeInfo;
@@ -36,13 +37,28 @@ pub fn user_type<'c>(
     }
 }
 
+/// The composite type that a parsed type names under a search path. Built-in types come first.
+#[must_use]
+pub fn composite_type(
+    catalog: &CatalogSnapshot,
+    path: &[String],
+    data_type: &DataType,
+) -> Option<CompositeType> {
+    let DataType::Custom(name, _) = data_type else { return None };
+    match split(name).filter(|_| PgType::from_sql(data_type).is_err())? {
+        (Some(schema), name) => catalog.composite_type(&schema, &name),
+        (None, name) => path.iter().find_map(|schema| catalog.composite_type(schema, &name)),
+    }
+}
+
 /// The ids of the user types that the casts in a piece of syntax name.
 #[must_use]
 pub fn types_in(catalog: &CatalogSnapshot, path: &[String], syntax: &impl Visit) -> Vec<u64> {
     let mut found = Vec::new();
     let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
         if let Expr::Cast { data_type, .. } = expr {
-            found.extend(user_type(catalog, path, data_type).map(|own| own.id));
+            let id = user_type(catalog, path, data_type).map(|own| own.id);
+            found.extend(id.or_else(|| Some(composite_type(catalog, path, data_type)?.id)));
         }
         ControlFlow::Continue(())
     });

@@ -153,7 +153,8 @@ fn same(one: PgType, other: PgType) -> bool {
 }
 
 /// The implicit casts of `pg_cast`, as far as functions need them.
-fn implicit(source: PgType, target: PgType) -> bool {
+#[must_use]
+pub fn implicit(source: PgType, target: PgType) -> bool {
     use PgType as P;
     if let (Some(source), Some(target)) = (rank(source), rank(target)) {
         return source < target;

@@ -51,6 +51,10 @@ impl Udf {
         Self::new(std::slice::from_ref(function))
     }
 
+    pub(crate) fn overloads(&self) -> &[Function] {
+        &self.overloads
+    }
+
     #[cfg(test)]
     pub(crate) fn signatures(&self) -> impl Iterator<Item = &Signature> {
         self.overloads.iter().map(|function| &function.signature)

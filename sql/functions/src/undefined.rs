@@ -45,7 +45,10 @@ impl ScalarUDFImpl for Missing {
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         // DataFusion takes these for calls where they are nested in GROUPING SETS.
-        if is_postgresqls(&self.name) || matches!(self.name.as_str(), "rollup" | "cube") {
+        if is_postgresqls(&self.name)
+            || crate::extensions::is_unsupported(&self.name)
+            || matches!(self.name.as_str(), "rollup" | "cube")
+        {
             let message = format!("the function {} is not supported", self.name);
             return Err(external(SqlError::unsupported(message)));
         }

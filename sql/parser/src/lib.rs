@@ -15,6 +15,7 @@ pub mod parse;
 pub mod search_path;
 pub mod statement;
 pub mod tokens;
+mod unsupported;
 pub mod walk;
 
 pub use identifier::{fold, quote_identifier};

@@ -3,19 +3,21 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_types::SqlError;
 
 use crate::grammar::{
-    Grammar, bare_trim, cast_frame_offsets, column_definitions, conflict_target, frame_exclusion,
-    lock_clause, overriding, plain_quantified_operators, plain_table, plain_top, split_signs,
-    substring_similar,
+    Grammar, bare_trim, bracket_arrays, cast_frame_offsets, column_definitions, conflict_target,
+    frame_exclusion, like_clause, lock_clause, overriding, plain_quantified_operators, plain_table,
+    plain_top, split_signs, substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
-use crate::statement::{Kind, Statement, alter_table, command, control, copy, cursor, definition};
+use crate::statement::{
+    Kind, Statement, alter_table, command, control, copy, cursor, definition, routine,
+};
 use crate::tokens::{Offsets, syntax_error, tokenize};
+use crate::unsupported::missing_feature;
 use crate::{build, normalize};
 
 /// Splits a text at its semicolons and parses each statement; empty ones are left out.
@@ -140,10 +142,12 @@ fn parse_piece(
     limits::tokens::check(tokens)?;
     let start = offsets.byte(sql, first.span.start);
     let end = offsets.byte(sql, last.span.end).max(start);
-    let located = |e: &ParserError| unread(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
+    let located =
+        |e: &ParserError| missing_feature(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
     let (mut read, as_of) = control::without_time(tokens);
     plain_table(&mut read);
     plain_top(&mut read);
+    bracket_arrays(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
     cast_frame_offsets(&mut read);
@@ -151,6 +155,7 @@ fn parse_piece(
     substring_similar(&mut read);
     column_definitions::add_aliases(&mut read);
     conflict_target::fold_targets(&mut read);
+    like_clause::plain_sources(&mut read);
     lock_clause::normalize(&mut read);
     let excludes_rows = frame_exclusion::record(&mut read);
     let clauses = overriding::take(&mut read);
@@ -164,14 +169,15 @@ fn parse_piece(
         } else if let Some(parsed) = command::parse(parser).map_err(|e| located(&e))? {
             parsed
         } else {
-            (parse_kind(parser).map_err(|e| located(&e))?, None)
+            let command = routine::peek_drop(parser);
+            (parse_kind(parser).map_err(|e| located(&e))?, command)
         };
         let rest = parser.peek_token();
         if rest.token != Token::EOF {
             let position = offsets.character(sql, rest.span.start);
             let message = format!("syntax error at or near \"{}\"", rest.token);
             let error = || SqlError::syntax(message).position(position);
-            return Err(unread(tokens).unwrap_or_else(error));
+            return Err(missing_feature(tokens).unwrap_or_else(error));
         }
         Ok((kind, steps, lock_mode))
     })?;
@@ -224,67 +230,6 @@ fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
             None => Kind::Sql(Arc::new(statement)),
         }
     })
-}
-
-/// What PostgreSQL has and the parser doesn't know, if a statement that it couldn't read has that.
-fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
-    let words: Vec<String> = tokens
-        .iter()
-        .filter_map(|token| match &token.token {
-            Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_uppercase()),
-            _ => None,
-        })
-        .collect();
-    let has = |feature: &[&str]| words.windows(feature.len()).any(|words| words == feature);
-    let features = [
-        ["CREATE", "AGGREGATE"],
-        ["ALTER", "AGGREGATE"],
-        ["ATTACH", "PARTITION"],
-        ["DEFAULT", "PRIVILEGES"],
-        ["MATERIALIZED", "VIEW"],
-        ["CREATE", "RULE"],
-        ["CURRENT", "OF"],
-        ["BEGIN", "ATOMIC"],
-        ["INCLUDING", "ALL"],
-        ["SETS", "GROUPING"],
-        ["SETS", "ROLLUP"],
-        ["SETS", "CUBE"],
-        ["LIKE", "ALL"],
-        ["ILIKE", "ALL"],
-        ["BREADTH", "FIRST"],
-        ["DEPTH", "FIRST"],
-        ["BY", "DISTINCT"],
-        ["RECURSIVE", "VIEW"],
-        ["ROWS", "FROM"],
-        ["SCHEMA", "CREATE"],
-        ["WITH", "SECURITY_BARRIER"],
-    ];
-    if let Some(feature) = features.iter().find(|feature| has(*feature)) {
-        return Some(SqlError::unsupported(format!("{} is not supported", feature.join(" "))));
-    }
-    let solid = tokens.iter().map(|token| &token.token);
-    let solid: Vec<_> = solid.filter(|token| !matches!(token, Token::Whitespace(_))).collect();
-    let is = |token: &Token, keyword| matches!(token, Token::Word(word) if word.keyword == keyword);
-    let (message, hint) = solid.windows(3).find_map(|three| match *three {
-        [set, Token::Word(_), Token::LBracket] if is(set, Keyword::SET) => {
-            Some(("setting one element of an array", "Set the whole array."))
-        }
-        [set, value, Token::LParen]
-            if is(set, Keyword::SET)
-                && (is(value, Keyword::NULL) || is(value, Keyword::DEFAULT))
-                && has(&["ON", "DELETE", "SET"]) =>
-        {
-            Some(("a column list after SET NULL or SET DEFAULT", "Leave out the list."))
-        }
-        [Token::LParen | Token::Comma, like, Token::Word(_)] if is(like, Keyword::LIKE) => {
-            Some(("CREATE TABLE LIKE", "List the columns."))
-        }
-        [Token::RParen, Token::Period, Token::Mul] => {
-            Some(("expanding a row with (...).*", "Name the columns, or write table.*."))
-        }
-        _ => None,
-    })?;
-    Some(SqlError::unsupported(format!("{message} is not supported")).hint(hint))
 }
 
 /// Whether a statement does nothing but read.

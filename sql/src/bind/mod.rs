@@ -29,7 +29,7 @@ mod with;
 pub(crate) use operand::{Operand, is_literal};
 pub(crate) use row_locks::RowLocks;
 pub(crate) use source::{Shape, Shown, Source};
-pub(crate) use table::{BoundTable, Check, Reference, RowEntries, RowRules};
+pub(crate) use table::{BoundTable, Check, Reference, RowEntries, RowRules, full_match};
 pub(crate) use triggers::{BoundTrigger, Operation};
 pub(crate) use unbound::Unbound;
 

@@ -8,9 +8,10 @@ use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::index_entries::{Entries, Pair};
 use meridian_sql_catalog::{CatalogSnapshot, CheckInfo, ColumnInfo, ForeignKey, TableInfo, codec};
+use meridian_sql_functions::with_precision;
 use meridian_sql_parser::build;
 use meridian_sql_types::row::RowCodec;
-use meridian_sql_types::{SqlError, SqlState};
+use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::BoundTrigger;
 use crate::expr::{Row, column_of};
@@ -19,6 +20,7 @@ use crate::plan::scalar::{Scalar, ScalarSyntax};
 use crate::plan::stored::{self, StoredExpression};
 use crate::plan::user_objects::with_value;
 use crate::plan::{Scope, domains};
+use crate::rewrite::dialect::MAX_PRECISION;
 
 /// How a table's rows are stored, indexed and related to those of other tables.
 #[derive(Debug)]
@@ -112,6 +114,8 @@ impl BoundTable {
 pub(crate) struct RowRules {
     /// By the positions of their columns.
     pub(crate) generated: Vec<(usize, StoredExpression)>,
+    /// The positions and types of the columns that keep fewer digits of seconds than six.
+    precisions: Vec<(usize, PgType, u8)>,
     pub(crate) domains: Vec<Check>,
     pub(crate) checks: Vec<Check>,
 }
@@ -130,6 +134,14 @@ impl RowRules {
         self.domains.iter().chain(&self.checks).any(|it| it.condition.needs_session)
     }
 
+    /// Rounds the times of a row to the precisions of their columns.
+    pub(crate) fn round(&self, row: &mut [ScalarValue]) -> Result<(), SqlError> {
+        for &(position, pg_type, digits) in &self.precisions {
+            row[position] = with_precision(&row[position], pg_type, digits)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn of(scope: &Scope, table: &Arc<TableInfo>) -> Result<Arc<Self>, SqlError> {
         scope.cached(CacheKey::of_object(scope, table.id), || {
             let (snapshot, mut rules) = (&scope.snapshot, Self::default());
@@ -145,10 +157,16 @@ impl RowRules {
                     .generated
                     .push((position, StoredExpression::new(scope, table, text, column.pg_type)?));
             }
-            for (id, name, domain) in snapshot.domain_columns(table.id) {
+            for (position, column) in table.columns.iter().enumerate() {
+                if let Some(digits @ ..MAX_PRECISION) = snapshot.time_precision(table.id, column.id)
+                {
+                    rules.precisions.push((position, column.pg_type, digits));
+                }
+            }
+            for (id, own) in snapshot.column_types(table.id) {
                 let Some((_, column)) = column(id) else { continue };
                 let value = ast::Expr::Identifier(build::quoted(&column.name));
-                for (condition, violation) in domains::conditions(snapshot, name, domain)? {
+                for (condition, violation) in domains::conditions(snapshot, own)? {
                     rules.domains.push(check(with_value(condition, &value), violation)?);
                 }
             }
@@ -163,9 +181,41 @@ impl RowRules {
                     .constraint(name);
                 rules.checks.push(check(snapshot.expression(expression)?, violation)?);
             }
+            if !snapshot.triggers(table.id).skips_foreign_keys {
+                for key in &table.foreign_keys {
+                    if snapshot.is_full_match(table.id, &key.name) {
+                        let (condition, violation) = full_match(table, key);
+                        rules.checks.push(check(condition, violation)?);
+                    }
+                }
+            }
             Ok(rules)
         })
     }
+}
+
+/// The condition that MATCH FULL adds to a foreign key, and its error.
+pub(crate) fn full_match(table: &TableInfo, key: &ForeignKey) -> (ast::Expr, SqlError) {
+    let is_null = |at: usize| {
+        let column = ast::Expr::Identifier(build::quoted(&table.columns[at].name));
+        ast::Expr::Nested(Box::new(ast::Expr::IsNull(Box::new(column))))
+    };
+    let tests: Vec<_> = table.positions_of(&key.columns).map(is_null).collect();
+    let condition =
+        tests.windows(2).fold(ast::Expr::value(ast::Value::Boolean(true)), |all, pair| {
+            let agree = build::binary(pair[0].clone(), ast::BinaryOperator::Eq, pair[1].clone());
+            build::binary(all, ast::BinaryOperator::And, agree)
+        });
+    let message = format!(
+        "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
+        table.name, key.name
+    );
+    let violation = SqlError::new(SqlState::FOREIGN_KEY_VIOLATION, message)
+        .schema(&table.schema)
+        .table(&table.name)
+        .constraint(&key.name)
+        .detail("MATCH FULL does not allow mixing of null and nonnull key values.");
+    (condition, violation)
 }
 
 /// A foreign key, and the unique key that it refers to.

@@ -62,7 +62,7 @@ impl StatementContext {
     }
 
     /// The name and value of a setting, as `current_setting` returns it.
-    pub(crate) fn setting(&self, name: &str) -> Result<(&'static str, &str), SqlError> {
+    pub(crate) fn setting(&self, name: &str) -> Result<(&str, &str), SqlError> {
         let (name, value) = self.settings.get(name)?;
         Ok((name, if name == "transaction_isolation" { self.isolation().name() } else { value }))
     }

@@ -71,7 +71,8 @@ pub(crate) use self::last_commit::LastCommit;
 pub use self::retries::RetryCounter;
 
 /// The settings that say what a statement means.
-const PLANNING: [&str; 7] = [
+const PLANNING: [&str; 8] = [
+    "plpgsql.check_asserts",
     "IntervalStyle",
     "role",
     "TimeZone",
@@ -396,6 +397,9 @@ impl StatementContext {
             for function in random::functions(None) {
                 register(&mut state, ScalarUDF::clone(&function));
             }
+            for function in meridian_sql_functions::extensions::volatile_functions(None, || 0) {
+                register(&mut state, function);
+            }
         }
         search_path.retain(|schema| temporary_owner(schema).is_none());
         search_path.splice(..0, self.temporary_schema.clone());
@@ -444,7 +448,9 @@ impl StatementContext {
             settings: self
                 .settings
                 .all()
-                .map(|(name, value, _)| (name.to_lowercase(), value.to_owned()))
+                .map(|(name, value, _)| (name, value))
+                .chain(self.settings.custom())
+                .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
                 .chain([("transaction_isolation".to_owned(), self.isolation().name().to_owned())])
                 .collect(),
         }

@@ -65,7 +65,8 @@ pub(super) fn object(
             (function.or(procedure).ok_or_else(missing)?, Securable::Routine)
         }
         ObjectKind::Type | ObjectKind::Domain => {
-            (user_types::named(&scope, name)?.id, Securable::Type)
+            let found = user_types::of_kind(&scope, ObjectKind::Type, name)?.stored_at();
+            (found.ok_or_else(|| SqlError::internal("a type has no id"))?.0, Securable::Type)
         }
         ObjectKind::Role => return Err(SqlError::syntax("a role has no owner and no privileges")),
     };

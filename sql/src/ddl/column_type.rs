@@ -5,7 +5,9 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{
     self, AlterColumnOperation, AlterTableOperation, ColumnOption, DataType, Expr, Ident,
 };
-use meridian_sql_catalog::{OwnedBy, Property, Subject, TableInfo};
+use meridian_sql_catalog::{
+    CatalogSnapshot, ColumnInfo, OwnedBy, Property, PropertyKey, Subject, TableInfo,
+};
 use meridian_sql_parser::{build, fold, quote_identifier};
 use meridian_sql_types::{PgType, SqlError, SqlState, assign};
 use meridian_txn::Mode;
@@ -20,9 +22,11 @@ use super::{
 use crate::context::StatementContext;
 use crate::plan::Scope;
 use crate::plan::stored::{columns_of, stored_type};
+use crate::rewrite::dialect::{MAX_PRECISION, with_precision, without_precision};
 
 /// The type in which a column of this declared type is stored.
 pub(super) fn stored_as(scope: &Scope, data_type: &DataType) -> Result<PgType, SqlError> {
+    let data_type = &without_precision(data_type).0;
     let named = scope.type_named(data_type)?;
     if scope.user_type(data_type).is_some() {
         Ok(named)
@@ -31,14 +35,26 @@ pub(super) fn stored_as(scope: &Scope, data_type: &DataType) -> Result<PgType, S
     }
 }
 
-/// Records a column's user type, or that it has none.
+/// The type that a column of a table or view was declared with.
+pub(super) fn declared(catalog: &CatalogSnapshot, relation: u64, column: &ColumnInfo) -> DataType {
+    match catalog.column_type(relation, column.id) {
+        Some(own) => build::user_type(own.oid()),
+        None => with_precision(column.pg_type, catalog.time_precision(relation, column.id)),
+    }
+}
+
+/// Records a column's precision and user type, or that it has none.
 async fn record_type(
     context: &mut StatementContext,
     table: u64,
     column: u32,
     data_type: &DataType,
 ) -> Result<(), SqlError> {
-    let txn = transaction(context)?;
+    let (txn, digits) = (transaction(context)?, without_precision(data_type).1);
+    if digits != context.catalog().time_precision(table, column) {
+        let key = PropertyKey::document(Subject::column(table, column));
+        properties::change(context, &*txn, key, digits.map(Property::time_precision))?;
+    }
     let Some(own) = context.scope().user_type(data_type).cloned() else {
         return properties::remove(
             context,
@@ -233,11 +249,18 @@ pub(super) async fn alter(
                 alter_sequence::changed(old, to, &[])?,
             )?;
         }
-        in_place &= using.is_none() && is_wider(column.pg_type, to);
+        let [before, after] =
+            [scope.snapshot.time_precision(table.id, column.id), without_precision(data_type).1]
+                .map(|digits| digits.unwrap_or(MAX_PRECISION));
+        in_place &= using.is_none() && is_wider(column.pg_type, to) && before <= after;
         how.new.columns[position].pg_type = to;
         check_defaults(&scope, &mut how.new.columns[position..=position])?;
         let own = || Expr::Identifier(Ident::with_quote('"', &column.name));
-        how.converted.push((position, using.cloned().unwrap_or_else(own)));
+        let mut value = using.cloned().unwrap_or_else(own);
+        if after < MAX_PRECISION {
+            value = build::cast(value, DataType::clone(data_type));
+        }
+        how.converted.push((position, value));
     }
     let columns: Vec<_> =
         how.converted.iter().map(|(at, _)| (*at, how.new.columns[*at].clone())).collect();

@@ -121,11 +121,7 @@ fn check_columns(columns: &[ColumnInfo], key: &[usize]) -> Result<(), SqlError> 
         Some(column) => {
             let (name, of) = (&column.name, column.pg_type);
             let message = format!("column \"{name}\" of type {of} in a primary key");
-            let error = SqlError::unsupported(format!("{message} is not supported"));
-            Err(match of {
-                PgType::UnboundedNumeric => error.hint("Give it a precision: numeric(20,2)."),
-                _ => error,
-            })
+            Err(SqlError::unsupported(format!("{message} is not supported")))
         }
         None => Ok(()),
     }

@@ -8,10 +8,15 @@ use meridian_sql_catalog::{
     sequence_rows,
 };
 use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::command::CommentTarget;
 use meridian_sql_parser::statement::definition::Commented;
+use meridian_sql_parser::statement::object::ObjectKind;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
-use super::{lock_rows, lock_values, reference, refuse_system, transaction, view};
+use super::{
+    access, extension, lock_rows, lock_values, reference, refuse_system, transaction, trigger,
+    user_types, view,
+};
 use crate::context::StatementContext;
 use crate::outcome::Outcome;
 use crate::plan::Scope;
@@ -57,6 +62,34 @@ pub(super) async fn comment(
     };
     set(context, &*txn, subject, comment)?;
     done()
+}
+
+/// COMMENT ON a routine, a type, a trigger or an extension.
+pub(super) async fn on_object(
+    context: &mut StatementContext,
+    target: &CommentTarget,
+    comment: Option<&str>,
+) -> Result<(), SqlError> {
+    let (txn, scope) = (transaction(context)?, context.scope());
+    let subject = match target {
+        CommentTarget::Object(kind, name) => {
+            if *kind == ObjectKind::Domain {
+                user_types::of_kind(&scope, *kind, name)?;
+            }
+            let found = access::object(context, *kind, name)?;
+            Subject::relation(
+                found.ok_or_else(|| SqlError::internal("an object has no id"))?.0.on.relation,
+            )
+        }
+        CommentTarget::Trigger(name) => {
+            let (table, id) = trigger::named(&scope, name)?;
+            lock_rows(context, &*txn, [table.as_ref()]).await?;
+            Subject::trigger(table.id, id)
+        }
+        CommentTarget::Extension(name) => Subject::relation(extension::owned(&scope, name)?.id),
+        _ => return Err(SqlError::unsupported("a comment on this object is not supported")),
+    };
+    set(context, &*txn, subject, comment.filter(|it| !it.is_empty()))
 }
 
 /// What a statement is about, and the relation that it belongs to.

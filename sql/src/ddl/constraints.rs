@@ -24,6 +24,7 @@ use super::{
     change_table, check_name, checks, columns, drop, foreign_keys, index, layout, lock_rows,
     properties, transaction, view_dependencies,
 };
+use crate::bind::full_match;
 use crate::context::StatementContext;
 
 /// Adds a constraint; the table's id then.
@@ -64,6 +65,18 @@ pub(super) async fn add_check(
     change_table(context, &*txn, table, changed).await
 }
 
+/// Whether some row makes a condition false.
+pub(super) async fn is_violated(
+    context: &mut StatementContext,
+    table: &TableInfo,
+    condition: &ast::Expr,
+) -> Result<bool, SqlError> {
+    let fails =
+        ast::Expr::UnaryOp { op: ast::UnaryOperator::Not, expr: Box::new(condition.clone()) };
+    let query = select_from(table, None, vec![build::number(1)], [fails]);
+    Ok(first_row(context, query).await?.is_some())
+}
+
 /// Refuses a CHECK that some row violates.
 pub(super) async fn validate_check(
     context: &mut StatementContext,
@@ -71,12 +84,7 @@ pub(super) async fn validate_check(
     name: &str,
     condition: &ast::Expr,
 ) -> Result<(), SqlError> {
-    let fails =
-        ast::Expr::UnaryOp { op: ast::UnaryOperator::Not, expr: Box::new(condition.clone()) };
-    if first_row(context, select_from(table, None, vec![build::number(1)], [fails]))
-        .await?
-        .is_some()
-    {
+    if is_violated(context, table, condition).await? {
         let message = format!(
             "check constraint \"{name}\" of relation \"{}\" is violated by some row",
             table.name
@@ -120,6 +128,12 @@ pub(super) async fn validate_reference(
     parent: &TableInfo,
     key: &ForeignKey,
 ) -> Result<(), SqlError> {
+    if context.catalog().is_full_match(table.id, &key.name) {
+        let (condition, violation) = full_match(table, key);
+        if is_violated(context, table, &condition).await? {
+            return Err(violation);
+        }
+    }
     let columns = |alias, table: &TableInfo, ids| -> Vec<_> {
         table.positions_of(ids).map(|at| build::column(alias, &table.columns[at].name)).collect()
     };

@@ -16,7 +16,7 @@ use super::options::TableOptions;
 use super::schema::creation_schema;
 use super::sequence::{self, NewSequence};
 use super::{
-    change_table, checks, choose_name, column_type, constraints, foreign_keys, index,
+    change_table, checks, choose_name, column_type, constraints, foreign_keys, index, like,
     lock_free_name, lock_rows, new_id, properties, temporary, transaction,
 };
 use crate::context::StatementContext;
@@ -80,6 +80,8 @@ pub(super) async fn create_table(
     refuse_options(create)?;
     let place = place(create)?;
     let txn = transaction(context)?;
+    let (create, sources) = like::expand(context, create).await?;
+    let create = create.as_ref();
     let (schema, name) =
         creation_schema(context, &*txn, &temporary::name(&create.name, create.temporary)?).await?;
     let scope = context.scope();
@@ -129,6 +131,9 @@ pub(super) async fn create_table(
     let placement = place.of_indexes(context, table.id).await?;
     for new in &unique {
         index::enter(context, &*txn, &table, new, &placement, true).await?;
+    }
+    for source in &sources {
+        source.finish(context, &table, &placement).await?;
     }
     refer_to_itself(context, &*txn, create, &table).await?;
     for mut sequence in sequences {
@@ -353,7 +358,7 @@ fn refuse_options(create: &ast::CreateTable) -> Result<(), SqlError> {
     let other_options = !matches!(create.table_options, Nothing | With(_));
     let unsupported = [
         (create.query.is_some(), "CREATE TABLE AS"),
-        (create.like.is_some() || create.clone.is_some(), "CREATE TABLE LIKE"),
+        (create.like.is_some() || create.clone.is_some(), "LIKE outside of the column list"),
         (create.transient || create.volatile, "this table option"),
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.external, "an external table"),

@@ -9,7 +9,7 @@ use meridian_sql_types::{ColumnDescription, Notice, SqlError, SqlState};
 
 use super::create::create_table;
 use super::schema::creation_schema;
-use super::{rename, temporary, transaction};
+use super::{column_type, rename, temporary, transaction};
 use crate::admin::cluster_call;
 use crate::bind::{Source, Unbound};
 use crate::context::StatementContext;
@@ -80,10 +80,10 @@ fn columns(
         let name = given.next().unwrap_or_else(|| column.name.clone());
         let table = column.table_oid.and_then(|oid| snapshot.relation_by_oid(oid));
         let declared = table.zip(column.column_number).and_then(|(table, number)| {
-            snapshot.column_type(table.id, table.columns.get(usize::try_from(number - 1).ok()?)?.id)
+            let source = table.columns.get(usize::try_from(number - 1).ok()?)?;
+            Some(column_type::declared(&snapshot, table.id, source))
         });
-        let data_type = declared
-            .map_or_else(|| build::data_type(column.pg_type), |own| build::user_type(own.oid()));
+        let data_type = declared.unwrap_or_else(|| build::data_type(column.pg_type));
         ast::ColumnDef { name: build::quoted(&name), data_type, options: Vec::new() }
     };
     Ok(answered.iter().map(column).collect())

@@ -5,24 +5,23 @@
 //! own dependents, and the whole list reversed.
 
 use std::cmp::Reverse;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::lookup::{functions_in, types_in};
 use meridian_sql_catalog::{
-    CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TriggerInfo,
-    TypeInfo, ViewInfo, relation_oid,
+    CatalogSnapshot, CompositeType, ExtensionInfo, FunctionInfo, PUBLIC, ProcedureInfo,
+    PropertyKey, SequenceInfo, TableInfo, TriggerInfo, TypeInfo, ViewInfo,
 };
-use meridian_sql_parser::walk::visit_expressions;
-use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 
+use super::dependency_search::{
+    routines_declaring, triggers_where, users_of_extension, users_of_sequence, users_of_type,
+    views_calling,
+};
 use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
 use super::trigger::using_column;
-use crate::bind::defaults::next_of;
+use super::{function, user_types};
 use crate::plan::Scope;
-use crate::sequence_references;
 
 /// Something that others may depend on.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +37,10 @@ pub(super) enum Thing {
     View(Arc<ViewInfo>),
     Sequence(Arc<SequenceInfo>),
     Type(TypeInfo),
+    /// A CHECK constraint of a domain, by its position.
+    DomainCheck(TypeInfo, usize),
+    Composite(CompositeType),
+    Extension(ExtensionInfo),
     Function(FunctionInfo),
     Procedure(Arc<ProcedureInfo>),
     Trigger(Arc<TableInfo>, TriggerInfo),
@@ -53,12 +56,31 @@ pub(super) struct Dependents {
     others: Vec<(Thing, [String; 2])>,
 }
 
+/// The name of a domain's check at a position.
+pub(super) fn check_name_at(domain: &TypeInfo, place: usize) -> String {
+    domain.domain().map(|it| it.checks[place].name.clone()).unwrap_or_default()
+}
+
 impl Thing {
+    /// The id and the key of an object that is a property of its schema.
+    pub(super) fn stored_at(&self) -> Option<(u64, PropertyKey)> {
+        Some(match self {
+            Self::Type(own) => (own.id, user_types::key(own)),
+            Self::Composite(own) => (own.id, CompositeType::key(own.schema, &own.name)),
+            Self::Extension(own) => (own.id, ExtensionInfo::key(own.schema, &own.name)),
+            Self::Function(own) => (own.routine.id, function::key(own)),
+            _ => return None,
+        })
+    }
+
     /// The relation that it is or belongs to, and a number for which part of it.
     fn id(&self) -> (u64, u32) {
         match self {
             Self::Schema(_) => (0, 0),
-            Self::Type(own) => (own.id, 0),
+            Self::Type(TypeInfo { id, .. })
+            | Self::Composite(CompositeType { id, .. })
+            | Self::Extension(ExtensionInfo { id, .. }) => (*id, 0),
+            Self::DomainCheck(own, place) => (own.id, u32::try_from(place + 1).unwrap_or_default()),
             Self::Function(own) => (own.routine.id, 0),
             Self::Procedure(own) => (own.id, 0),
             Self::Trigger(_, own) => (own.id, 0),
@@ -86,7 +108,11 @@ impl Thing {
         };
         match self {
             Self::Schema(name) => format!("schema {name}"),
-            Self::Type(own) => format!("type {}", own.name),
+            Self::Type(TypeInfo { name, .. }) | Self::Composite(CompositeType { name, .. }) => {
+                format!("type {name}")
+            }
+            Self::DomainCheck(own, place) => format!("constraint {}", check_name_at(own, *place)),
+            Self::Extension(own) => format!("extension {}", own.name),
             Self::Function(own) => format!("function {}", own.routine.signature()),
             Self::Procedure(own) => format!("function {}", own.signature()),
             Self::Table(own) if own.index.is_some() => {
@@ -136,13 +162,11 @@ impl Thing {
                 let sequences = snapshot.owned_sequences(table.id);
                 let defaults = sequences.flat_map(|own| users_of_sequence(scope, own));
                 let keys = keys(table.id).map(|(key, _)| key);
-                let functions =
-                    snapshot.functions_returning(table.id).into_iter().map(Self::Function);
                 children
                     .chain(keys)
                     .chain(views(table.id, None))
                     .chain(defaults)
-                    .chain(functions)
+                    .chain(routines_declaring(snapshot, table.id))
                     .collect()
             }
             Self::Column(table, id) => {
@@ -170,7 +194,13 @@ impl Thing {
             }
             Self::View(view) => views(view.id, None).collect(),
             Self::Sequence(sequence) => users_of_sequence(scope, sequence),
-            &Self::Type(TypeInfo { id, .. }) => snapshot.search(move |all| users_of_type(all, id)),
+            &Self::Type(TypeInfo { id, .. }) | &Self::Composite(CompositeType { id, .. }) => {
+                snapshot.search(move |all| users_of_type(all, id))
+            }
+            Self::Extension(own) => {
+                let name = own.name.clone();
+                snapshot.search(move |all| users_of_extension(all, &name))
+            }
             Self::Function(own) => {
                 let own = own.clone();
                 snapshot.search(move |all| {
@@ -178,9 +208,11 @@ impl Thing {
                     views_calling(all, &own).cloned().map(Self::View).chain(triggers).collect()
                 })
             }
-            Self::Key(..) | Self::Default(..) | Self::Procedure(_) | Self::Trigger(..) => {
-                Vec::new()
-            }
+            Self::Key(..)
+            | Self::Default(..)
+            | Self::DomainCheck(..)
+            | Self::Procedure(_)
+            | Self::Trigger(..) => Vec::new(),
         }
     }
 }
@@ -192,6 +224,8 @@ pub(super) fn in_schema(snapshot: &CatalogSnapshot, name: &str) -> Vec<Thing> {
     all.extend(views.into_iter().map(Thing::View));
     all.extend(sequences.into_iter().map(Thing::Sequence));
     all.extend(snapshot.types().filter(|it| Some(it.schema) == id).cloned().map(Thing::Type));
+    all.extend(snapshot.composite_types().filter(|it| Some(it.schema) == id).map(Thing::Composite));
+    all.extend(snapshot.extensions().filter(|it| Some(it.schema) == id).map(Thing::Extension));
     all.extend(
         snapshot.functions().filter(|it| Some(it.schema) == id).cloned().map(Thing::Function),
     );
@@ -231,110 +265,6 @@ pub(super) fn indexes_with<'s>(
 
 fn mentions_column(snapshot: &CatalogSnapshot, text: &str, table: &TableInfo, column: u32) -> bool {
     table.positions_of(&[column]).any(|at| mentions(snapshot, text, &table.columns[at].name))
-}
-
-/// The views that have a cast to a type.
-pub(super) fn views_naming_type(
-    snapshot: &CatalogSnapshot,
-    id: u64,
-) -> impl Iterator<Item = &Arc<ViewInfo>> {
-    snapshot.views().iter().filter(move |view| {
-        snapshot
-            .query(&view.query)
-            .is_ok_and(|query| types_in(snapshot, &view.search_path, &query).contains(&id))
-    })
-}
-
-fn views_calling<'s>(
-    snapshot: &'s CatalogSnapshot,
-    function: &'s FunctionInfo,
-) -> impl Iterator<Item = &'s Arc<ViewInfo>> {
-    snapshot.views().iter().filter(|view| {
-        snapshot.query(&view.query).is_ok_and(|query| {
-            functions_in(snapshot, &view.search_path, &query).contains(&function.routine.id)
-        })
-    })
-}
-
-fn triggers_where(
-    snapshot: &CatalogSnapshot,
-    is_wanted: impl Fn(&TriggerInfo) -> bool,
-) -> Vec<Thing> {
-    let mut found = Vec::new();
-    for table in snapshot.tables() {
-        let own = snapshot.triggers(table.id).all.into_iter().filter(&is_wanted);
-        found.extend(own.map(|it| Thing::Trigger(Arc::clone(table), it)));
-    }
-    found
-}
-
-/// What has a type, or has a cast to it.
-fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
-    let names_it = |text: &str| {
-        snapshot.expression(text).is_ok_and(|expr| types_in(snapshot, &[], &expr).contains(&id))
-    };
-    let mut found: Vec<_> = views_naming_type(snapshot, id).cloned().map(Thing::View).collect();
-    for table in snapshot.tables() {
-        for column in &table.columns {
-            let has_it = snapshot.column_type(table.id, column.id).is_some_and(|own| own.id == id);
-            if has_it || snapshot.generation(table.id, column.id).is_some_and(names_it) {
-                found.push(Thing::Column(Arc::clone(table), column.id));
-            } else if column.default.as_deref().is_some_and(names_it) {
-                found.push(Thing::Default(Arc::clone(table), column.id));
-            }
-        }
-        let checks = table.checks.iter().filter(|check| names_it(&check.expression));
-        found.extend(checks.map(|check| Thing::Key(Arc::clone(table), check.name.clone())));
-    }
-    let computes = |index: &&Arc<TableInfo>| {
-        snapshot.computed(index.id).into_iter().flat_map(of_index).any(names_it)
-    };
-    found.extend(snapshot.indexes().iter().filter(computes).cloned().map(Thing::Table));
-    found.extend(triggers_where(snapshot, |it| it.condition.as_deref().is_some_and(names_it)));
-    let is_it = |it: PgType| it.oid() == relation_oid(id);
-    let takes_it = |routine: &ProcedureInfo| routine.arguments.iter().any(|it| is_it(it.pg_type));
-    let functions = snapshot.functions().filter(|it| is_it(it.returns) || takes_it(&it.routine));
-    found.extend(functions.cloned().map(Thing::Function));
-    found.extend(
-        snapshot.procedures().values().filter(|it| takes_it(it)).cloned().map(Thing::Procedure),
-    );
-    found
-}
-
-/// The defaults and views that name a sequence.
-fn users_of_sequence(scope: &Scope, sequence: &Arc<SequenceInfo>) -> Vec<Thing> {
-    let views = sequence_references::on_sequence(&scope.snapshot, sequence.id);
-    views.into_iter().map(Thing::View).chain(defaults_with(scope, sequence)).collect()
-}
-
-/// The defaults that take numbers of a sequence.
-fn defaults_with(scope: &Scope, sequence: &SequenceInfo) -> Vec<Thing> {
-    let mut found = Vec::new();
-    let names = [sequence.oid().to_string(), sequence.name.to_lowercase()];
-    let candidates: Vec<_> = scope.snapshot.search(move |all| {
-        let may_call = |table: &&Arc<TableInfo>| {
-            let mut defaults =
-                table.columns.iter().filter_map(|it| Some(it.default.as_ref()?.to_lowercase()));
-            defaults.any(|text| names.iter().any(|name| text.contains(name)))
-        };
-        all.tables().iter().filter(may_call).cloned().collect()
-    });
-    for table in &candidates {
-        let calls = |default: &String| {
-            let calls = |expr: &ast::Expr| match next_of(scope, Some(&table.schema), expr) {
-                Some(found) if found.id == sequence.id => ControlFlow::Break(()),
-                _ => ControlFlow::Continue(()),
-            };
-            scope
-                .snapshot
-                .expression(default)
-                .is_ok_and(|expr| visit_expressions(&expr, calls).is_break())
-        };
-        let columns = table.columns.iter();
-        let columns = columns.filter(|column| column.default.as_ref().is_some_and(calls));
-        found.extend(columns.map(|column| Thing::Default(Arc::clone(table), column.id)));
-    }
-    found
 }
 
 impl Dependents {

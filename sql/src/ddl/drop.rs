@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec, store};
+use meridian_sql_parser::statement::types::DomainChange;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::TableMode;
 use meridian_txn::{directory_key, first_tablet, table_range};
 
-use super::dependents::{Dependents, Thing};
+use super::dependents::{Dependents, Thing, check_name_at};
 use super::index::drop_index;
 use super::{
-    alter, analyze, backfill_recovery, change_table, function, is_missing, lock_rows, procedure,
-    properties, reference, refuse_system, schema, sequence, table_locks, transaction, user_types,
-    view,
+    alter, analyze, backfill_recovery, change_table, domain, is_missing, lock_rows, procedure,
+    properties, reference, refuse_system, schema, sequence, table_locks, transaction, view,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::{own_writes_error, txn_error};
@@ -39,18 +39,26 @@ pub(super) async fn drop(
         }
         _ => return Err(SqlError::unsupported(format!("DROP {object_type} is not supported"))),
     };
-    let txn = transaction(context)?;
     let (named, missing) = named(&context.scope(), kind, names, *if_exists)?;
-    let all = Dependents::of(&context.scope(), named);
-    if !(*cascade || all.is_empty()) {
+    missing.into_iter().for_each(|notice| context.notice(notice));
+    with_dependents(context, named, *cascade).await?;
+    Ok(Outcome::Done { tag: format!("DROP {}", kind.to_uppercase()) })
+}
+
+/// Drops objects. Without `cascade`, any others that depend on them prevent that.
+pub(super) async fn with_dependents(
+    context: &mut StatementContext,
+    named: Vec<Thing>,
+    cascade: bool,
+) -> Result<(), SqlError> {
+    let (txn, all) = (transaction(context)?, Dependents::of(&context.scope(), named));
+    if !(cascade || all.is_empty()) {
         return Err(all.refuse());
     }
     lock(context, &*txn, &all).await?;
     take_all(context, &*txn, &all).await?;
-    for notice in missing.into_iter().chain(all.notice()) {
-        context.notice(notice);
-    }
-    Ok(Outcome::Done { tag: format!("DROP {}", kind.to_uppercase()) })
+    all.notice().into_iter().for_each(|notice| context.notice(notice));
+    Ok(())
 }
 
 /// What the names stand for, all of which exists; what needn't is left out, with a notice.
@@ -158,16 +166,8 @@ pub(super) async fn lock(
     schema::lock(context, txn, &schemas, meridian_txn::Mode::Update).await?;
     lock_rows(context, txn, rows).await?;
     view::lock_views(context, txn, &views).await?;
-    let keys: Vec<_> = all
-        .all()
-        .filter_map(|thing| match thing {
-            Thing::Type(own) => Some(user_types::key(own)),
-            Thing::Function(own) => Some(function::key(own)),
-            _ => None,
-        })
-        .collect();
-    for key in &keys {
-        properties::lock(context, txn, key, meridian_txn::Mode::Update).await?;
+    for (_, key) in all.all().filter_map(Thing::stored_at).collect::<Vec<_>>() {
+        properties::lock(context, txn, &key, meridian_txn::Mode::Update).await?;
     }
     Ok(())
 }
@@ -208,18 +208,19 @@ pub(super) async fn take_all(
                 }
                 schema::change(context, txn, name, None)?;
             }
-            Thing::Type(own) => {
-                properties::forget(context, txn, own.id)?;
-                properties::change(context, txn, user_types::key(own), None)?;
-            }
-            Thing::Function(own) => {
-                properties::forget(context, txn, own.routine.id)?;
-                properties::change(context, txn, function::key(own), None)?;
-            }
             Thing::Procedure(own) => {
                 procedure::remove(context, txn, &own.name).await?;
             }
-            _ => {}
+            Thing::DomainCheck(own, place) => {
+                let change = DomainChange::DropCheck(check_name_at(own, *place), false);
+                Box::pin(domain::apply(context, own.id, &change)).await?;
+            }
+            other => {
+                if let Some((id, key)) = other.stored_at() {
+                    properties::forget(context, txn, id)?;
+                    properties::change(context, txn, key, None)?;
+                }
+            }
         }
     }
     Ok(())

@@ -15,8 +15,10 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use meridian_txn::TableMode;
 
 use super::columns::deferral;
+use super::comment::constraint_of;
 use super::{
-    check_name, choose_name, lock_rows, properties, reference, table_locks, temporary, transaction,
+    change_table, check_name, choose_name, lock_rows, no_table, properties, reference,
+    refuse_system, table_locks, temporary, transaction,
 };
 use crate::context::StatementContext;
 use crate::plan::Scope;
@@ -103,14 +105,11 @@ impl NewReference<'_> {
             super::trigger::require_enforced_keys(&context.catalog(), own)?;
         }
         add(table, key.clone())?;
-        if let Some(deferred) = deferral(self.key.characteristics) {
-            properties::set(
-                context,
-                &*transaction(context)?,
-                Subject::constraint(table.id, &key.name),
-                Property::Deferrable(deferred),
-            )?;
+        if self.key.match_kind == Some(ast::ConstraintReferenceMatchKind::Full) {
+            let on = Subject::constraint(table.id, &key.name);
+            properties::set(context, &*transaction(context)?, on, Property::full_match())?;
         }
+        set_deferral(context, table, &key, deferral(self.key.characteristics))?;
         Ok(key)
     }
 
@@ -123,8 +122,8 @@ impl NewReference<'_> {
     ) -> Result<ForeignKey, SqlError> {
         let key = self.key;
         temporary::check_reference(own, parent)?;
-        if !matches!(key.match_kind, None | Some(ast::ConstraintReferenceMatchKind::Simple)) {
-            return Err(SqlError::unsupported("MATCH FULL and PARTIAL are not supported"));
+        if key.match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
+            return Err(SqlError::unsupported("MATCH PARTIAL is not supported"));
         }
         let named = |table: &TableInfo, name: &ast::Ident| {
             table.position(&fold(name)).ok_or_else(|| {
@@ -185,6 +184,55 @@ impl NewReference<'_> {
             on_update: action(key.on_update),
         })
     }
+}
+
+/// Records whether a foreign key is initially deferred, if it is deferrable.
+fn set_deferral(
+    context: &mut StatementContext,
+    table: &TableInfo,
+    key: &ForeignKey,
+    deferral: Option<bool>,
+) -> Result<(), SqlError> {
+    let (catalog, on) = (context.catalog(), Subject::constraint(table.id, &key.name));
+    if deferral == catalog.deferral(&on) {
+        return Ok(());
+    }
+    if key.columns.len() > 1 && catalog.is_full_match(table.id, &key.name) {
+        return Err(SqlError::unsupported(
+            "a deferrable foreign key of several columns with MATCH FULL is not supported",
+        ));
+    }
+    let key = Property::Deferrable(false).key(on);
+    properties::change(context, &*transaction(context)?, key, deferral.map(Property::Deferrable))
+}
+
+/// ALTER TABLE ... ALTER CONSTRAINT.
+pub(super) async fn alter(
+    context: &mut StatementContext,
+    table: &ast::ObjectName,
+    name: &str,
+    deferral: Option<bool>,
+) -> Result<(), SqlError> {
+    let (txn, scope, named) = (transaction(context)?, context.scope(), reference(table)?);
+    let table = scope.table_named(&named).ok_or_else(|| no_table(&scope, &named))?;
+    refuse_system(&table)?;
+    let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
+        let (code, problem) = match constraint_of(&scope.snapshot, &table, name) {
+            Some(_) => (SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint"),
+            None => (SqlState::UNDEFINED_OBJECT, "does not exist"),
+        };
+        let message = format!("constraint \"{name}\" of relation \"{}\" {problem}", table.name);
+        return Err(SqlError::new(code, message));
+    };
+    let on = Subject::constraint(table.id, name);
+    if context.deferred().is_some_and(|it| it.suspects.contains_key(&on)) {
+        let message =
+            format!("cannot ALTER TABLE \"{}\" because it has pending trigger events", table.name);
+        return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+    }
+    lock_rows(context, &*txn, [table.as_ref()]).await?;
+    change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
+    set_deferral(context, &table, key, deferral)
 }
 
 /// Refuses a foreign key whose values cannot be found among those that it refers to.
@@ -282,6 +330,10 @@ pub(super) fn is_unique_on(index: &TableInfo, columns: &[u32]) -> bool {
 fn fit(own: PgType, parent: PgType) -> bool {
     let is_integer = |of| matches!(of, PgType::Int2 | PgType::Int4 | PgType::Int8);
     match own {
+        _ if own == PgType::UnboundedNumeric || parent == PgType::UnboundedNumeric => {
+            parent == PgType::UnboundedNumeric
+                && (own == parent || is_integer(own) || matches!(own, PgType::Numeric { .. }))
+        }
         _ if is_integer(own) => is_integer(parent),
         PgType::Numeric { .. } => own == parent,
         _ => key_type(own).is_some() && key_type(own) == key_type(parent),

@@ -1,12 +1,16 @@
 //! CREATE FUNCTION.
 
 use datafusion::sql::sqlparser::ast::ObjectName;
-use meridian_sql_catalog::{FunctionInfo, FunctionResult, Property, PropertyKey, Subject};
+use meridian_sql_catalog::{
+    DeclaredType, FunctionInfo, FunctionResult, Property, PropertyKey, Signature, Subject,
+};
+use meridian_sql_functions::extensions::with_function;
+use meridian_sql_parser::statement::definition;
 use meridian_sql_parser::statement::routine::NewFunction;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 use meridian_txn::Mode;
 
-use super::procedure::describe;
+use super::procedure::{describe, set_signature};
 use super::schema::creation_schema;
 use super::{new_id, properties, transaction};
 use crate::context::StatementContext;
@@ -38,14 +42,20 @@ pub(super) async fn create(
             "overloading the built-in function {name} is not supported"
         )));
     }
-    result.row_type = scope.row_type(&new.returns).map(|table| table.id);
+    if with_function(&name).is_some_and(|it| scope.snapshot.has_extension(&schema, it.name)) {
+        let message = format!("overloading the extension's function {name} is not supported");
+        return Err(SqlError::unsupported(message));
+    }
+    let (routine, mut signature) = describe(&scope, name, &new.arguments, &new.body)?;
+    let (returns, declared) = scope.routine_type(&new.returns)?;
+    match declared {
+        Some(DeclaredType::Row(id)) => result.row_type = Some(id),
+        other => signature.result = other,
+    }
     let mut function = FunctionInfo {
-        routine: describe(&scope, name, &new.arguments, &new.body)?,
+        routine,
         schema: scope.snapshot.schema(&schema).ok_or_else(|| super::schema::missing(&schema))?,
-        returns: match result.row_type {
-            Some(_) => PgType::Record,
-            None => scope.routine_type(&new.returns)?.without_modifier(),
-        },
+        returns: returns.without_modifier(),
         traits: new.traits,
     };
     check_outputs(&function, result)?;
@@ -61,7 +71,12 @@ pub(super) async fn create(
         properties::lock(context, &*txn, &key(&function), Mode::Update).await?
     {
         let old_result = scope.snapshot.function_result(old.routine.id);
-        check_replaced((&old, old_result), (&function, result), new.or_replace)?;
+        let old_signature = scope.snapshot.signature(old.routine.id);
+        check_replaced(
+            (&old, old_result, &old_signature),
+            (&function, result, &signature),
+            new.or_replace,
+        )?;
         scope.require_owner(old.routine.id, ("function", &old.routine.name))?;
         function.routine.id = old.routine.id;
     } else {
@@ -69,8 +84,9 @@ pub(super) async fn create(
         properties::own(context, &*txn, function.routine.id)?;
     }
     if result != FunctionResult::default() {
-        set_result(context, &*txn, &function, result)?;
+        set_result(context, &*txn, function.routine.id, result)?;
     }
+    set_signature(context, function.routine.id, &signature)?;
     properties::change(context, &*txn, key(&function), Some(Property::Function(function.clone())))?;
     if context.settings().is_on("check_function_bodies") {
         read_function(&context.scope(), &function, None)?;
@@ -81,18 +97,13 @@ pub(super) async fn create(
 fn set_result(
     context: &mut StatementContext,
     txn: &dyn Transaction,
-    function: &FunctionInfo,
+    function: u64,
     result: FunctionResult,
 ) -> Result<(), SqlError> {
-    properties::set(
-        context,
-        txn,
-        Subject::relation(function.routine.id),
-        Property::function_result(result),
-    )
+    properties::set(context, txn, Subject::relation(function), Property::function_result(result))
 }
 
-/// Makes the functions that return rows of a table refer to its rewritten copy.
+/// Makes the functions that take or return rows of a table refer to its rewritten copy.
 pub(super) fn hand_over(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -100,11 +111,20 @@ pub(super) fn hand_over(
     to: u64,
 ) -> Result<(), SqlError> {
     let catalog = context.catalog();
-    catalog.functions_returning(from).iter().try_for_each(|function| {
-        let mut result = catalog.function_result(function.routine.id);
-        result.row_type = Some(to);
-        set_result(context, txn, function, result)
-    })
+    for function in catalog.routines_declaring(from) {
+        let (mut result, mut signature) =
+            (catalog.function_result(function), catalog.signature(function));
+        if result.row_type == Some(from) {
+            result.row_type = Some(to);
+            set_result(context, txn, function, result)?;
+        }
+        for declared in signature.arguments.iter_mut().flatten().filter(|it| it.id() == Some(from))
+        {
+            *declared = DeclaredType::Row(to);
+        }
+        set_signature(context, function, &signature)?;
+    }
+    Ok(())
 }
 
 /// The result type must be the one that the output parameters imply.
@@ -124,13 +144,16 @@ fn check_outputs(function: &FunctionInfo, result: FunctionResult) -> Result<(), 
 
 /// An enum type is stored with the name and the labels that it had, so types are compared by their ids.
 fn check_replaced(
-    (old, old_result): (&FunctionInfo, FunctionResult),
-    (new, new_result): (&FunctionInfo, FunctionResult),
+    (old, old_result, old_signature): (&FunctionInfo, FunctionResult, &Signature),
+    (new, new_result, new_signature): (&FunctionInfo, FunctionResult, &Signature),
     or_replace: bool,
 ) -> Result<(), SqlError> {
-    let inputs =
-        |it: &FunctionInfo| it.routine.inputs().map(|it| it.pg_type.oid()).collect::<Vec<_>>();
-    if inputs(old) != inputs(new) {
+    let inputs = |it: &FunctionInfo, signature: &Signature| {
+        let all = it.routine.arguments.iter().enumerate();
+        let inputs = all.filter(|(_, it)| it.mode != definition::Mode::Out);
+        inputs.map(|(at, it)| (it.pg_type.oid(), signature.argument(at))).collect::<Vec<_>>()
+    };
+    if inputs(old, old_signature) != inputs(new, new_signature) {
         return Err(SqlError::unsupported("overloading a function is not supported")
             .detail(format!("Function {} exists.", old.routine.signature())));
     }
@@ -144,7 +167,9 @@ fn check_replaced(
         let columns: Vec<_> = columns.map(|it| (it.name.clone(), it.pg_type.oid())).collect();
         (it.returns.oid(), columns, result.is_set, result.is_trigger, result.row_type)
     };
-    if returned(old, old_result) != returned(new, new_result) {
+    if returned(old, old_result) != returned(new, new_result)
+        || old_signature.result != new_signature.result
+    {
         let hint = format!("Use DROP FUNCTION {} first.", old.routine.signature());
         return Err(SqlError::new(
             SqlState::INVALID_FUNCTION_DEFINITION,

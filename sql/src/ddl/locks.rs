@@ -67,7 +67,8 @@ pub(super) async fn lock_free_name(
     schema: &str,
     name: &str,
 ) -> Result<bool, SqlError> {
-    if context.catalog().is_taken(schema, name) {
+    let catalog = context.catalog();
+    if catalog.is_taken(schema, name) || catalog.composite_type(schema, name).is_some() {
         return Ok(false);
     }
     let key = (vec![store::name_row_key(schema, name)?], Mode::Update);

@@ -2,6 +2,7 @@
 
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{
     CatalogSnapshot, ColumnInfo, ComputedIndex, IndexInfo, Subject, TableInfo,
 };
@@ -166,18 +167,13 @@ impl NewIndex {
         let mut new = Self { unique: create.unique, ..Self::default() };
         new.set_predicate(scope, table, create.predicate.as_ref())?;
         for column in &create.columns {
-            if let Some(class) = &column.operator_class
-                // Text is compared by its bytes anyway.
-                && !["text_pattern_ops", "varchar_pattern_ops", "bpchar_pattern_ops"]
-                    .contains(&class.to_string().to_lowercase().as_str())
-            {
-                let message = format!("operator class {class} is not supported");
-                return Err(SqlError::unsupported(message));
-            }
             let at = match without_parentheses(&column.column.expr) {
                 ast::Expr::Identifier(name) => position(table, name)?,
                 expr => new.add_expression(scope, table, expr)?,
             };
+            if let Some(class) = &column.operator_class {
+                check_operator_class(class, new.column(table, at).pg_type)?;
+            }
             let options = column.column.options;
             let descending = options.asc == Some(false);
             if options.nulls_first.is_some_and(|first| first != descending) {
@@ -280,6 +276,17 @@ impl NewIndex {
         let kind = if self.constraint { "key" } else { "idx" };
         let is_taken = |name: &str| snapshot.is_taken(&table.schema, name);
         ddl::choose_name((&table.name, &columns.join("_")), kind, is_taken)
+    }
+}
+
+/// Accepts the default class of a type, and those for patterns: text is compared by its bytes anyway.
+fn check_operator_class(class: &ast::ObjectName, of: PgType) -> Result<(), SqlError> {
+    let name = split(class).unwrap_or_default().1;
+    match name.strip_suffix("_ops") {
+        Some("text_pattern" | "varchar_pattern" | "bpchar_pattern") => Ok(()),
+        Some("text" | "varchar") if matches!(of, PgType::Text | PgType::Varchar(_)) => Ok(()),
+        Some(own) if own == of.typname() => Ok(()),
+        _ => Err(SqlError::unsupported(format!("operator class {class} is not supported"))),
     }
 }
 

@@ -7,10 +7,10 @@ use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
-use super::dependents::{Dependents, Thing};
+use super::dependents::Thing;
 use super::{
-    access, alter_sequence, database, drop, function, is_missing, layout, rename, roles,
-    transaction, trigger, user_types,
+    access, alter_sequence, comment, database, domain, drop, extension, foreign_keys, function,
+    is_missing, layout, rename, roles, trigger, user_types,
 };
 use crate::context::StatementContext;
 
@@ -58,7 +58,7 @@ pub(super) async fn run(
         Of::AddLabel { name, label, if_not_exists, beside } => {
             user_types::add_label(context, name, (label, *if_not_exists), beside.as_ref()).await
         }
-        Of::CreateDomain(new) => user_types::create_domain(context, new).await,
+        Of::CreateDomain(new) => domain::create(context, new).await,
         Of::CreateFunction(new) => function::create(context, new, FunctionResult::default()).await,
         Of::AlterSequence { name, if_exists, clauses } => {
             let done = alter_sequence::alter(context, name, clauses).await;
@@ -98,6 +98,19 @@ pub(super) async fn run_command(
             }
             done => skipping(context, *if_exists, done),
         },
+        Command::CreateComposite(name, attributes) => {
+            user_types::create_composite(context, name, attributes).await
+        }
+        Command::AlterDomain(name, change) => domain::alter(context, name, change).await,
+        Command::AlterConstraint(table, name, deferral) => {
+            foreign_keys::alter(context, table, name, *deferral).await
+        }
+        Command::CreateExtension(new) => extension::create(context, new).await,
+        Command::DropExtensions(statement) => extension::remove(context, statement).await,
+        Command::DropRoutines(statement) => super::drop_routines::run(context, statement).await,
+        Command::Comment(target, text) => {
+            comment::on_object(context, target, text.as_deref()).await
+        }
         other => Err(SqlError::internal(format!("{} is no schema change", other.tag()))),
     }
 }
@@ -138,16 +151,7 @@ async fn drop_named(
             ObjectKind::Function => {
                 function::named(&context.scope(), name).map(|own| things.push(Thing::Function(own)))
             }
-            _ => user_types::named(&context.scope(), name).and_then(|own| {
-                if kind == ObjectKind::Domain && own.domain().is_none() {
-                    return Err(SqlError::new(
-                        SqlState::WRONG_OBJECT_TYPE,
-                        format!("\"{last}\" is not a domain"),
-                    ));
-                }
-                things.push(Thing::Type(own));
-                Ok(())
-            }),
+            _ => user_types::of_kind(&context.scope(), kind, name).map(|own| things.push(own)),
         };
         match done {
             Err(error) if if_exists && missing.contains(&error.sqlstate) => skip(context, &error),
@@ -157,13 +161,5 @@ async fn drop_named(
     if things.is_empty() {
         return Ok(());
     }
-    let txn = transaction(context)?;
-    let all = Dependents::of(&context.scope(), things);
-    if !(cascade || all.is_empty()) {
-        return Err(all.refuse());
-    }
-    drop::lock(context, &*txn, &all).await?;
-    drop::take_all(context, &*txn, &all).await?;
-    all.notice().into_iter().for_each(|notice| context.notice(notice));
-    Ok(())
+    drop::with_dependents(context, things, cascade).await
 }

@@ -8,8 +8,10 @@ use datafusion::sql::sqlparser::ast::{self, Ident, ObjectName, ObjectType};
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{Authority, PUBLIC, PropertyKey, Securable, denied};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::command::{Command, CommentTarget};
 use meridian_sql_parser::statement::definition::{Commented, Definition};
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
+use meridian_sql_parser::statement::trigger::TriggerName;
 use meridian_sql_types::SqlError;
 use meridian_txn::TableMode;
 
@@ -53,6 +55,14 @@ pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), S
             tables.iter().try_for_each(|name| checker.privilege(name, letters))
         }
         Task::Begin(create, _) => checker.owner(ObjectKind::Table, &create.table_name),
+        Task::Command(Command::AlterDomain(name, _)) => checker.owner(ObjectKind::Domain, name),
+        Task::Command(
+            Command::AlterConstraint(table, ..)
+            | Command::Comment(CommentTarget::Trigger(TriggerName { table, .. }), _),
+        ) => checker.owner(ObjectKind::Table, table),
+        Task::Command(Command::Comment(CommentTarget::Object(kind, name), _)) => {
+            checker.owner(*kind, name)
+        }
         // These continue a statement that was checked, are checked step by step, or the server runs them.
         Task::Steps(_)
         | Task::Command(_)
@@ -111,7 +121,8 @@ impl Checker<'_> {
             ObjectKind::Procedure => scope.snapshot.schema(PUBLIC),
             ObjectKind::Function => scope.user_function(name).map(|own| own.schema),
             ObjectKind::Type | ObjectKind::Domain => {
-                super::user_types::named(&scope, name).ok().map(|own| own.schema)
+                let found = super::user_types::of_kind(&scope, kind, name).ok();
+                found.and_then(|it| it.stored_at()).map(|(_, key)| key.on.relation)
             }
             _ => Found::of(&scope, name).ok().and_then(|found| {
                 scope.snapshot.schema(match &found {

@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::store::procedure::{row_key, to_row};
-use meridian_sql_catalog::{Argument, ProcedureInfo};
+use meridian_sql_catalog::{Argument, DeclaredType, ProcedureInfo, Signature};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Mode, NewArgument, NewProcedure};
 use meridian_sql_types::{Notice, SqlError, SqlState};
@@ -28,9 +28,12 @@ pub(super) async fn create(
         return Err(SqlError::unsupported(format!("language \"{language}\" is not supported"))
             .hint("Write it in plpgsql."));
     }
-    let mut procedure = describe(&context.scope(), named(&new.name)?, &new.arguments, &new.body)?;
-    if context.settings().is_on("check_function_bodies") {
-        read(&context.scope(), &procedure)?;
+    let (mut procedure, signature) =
+        describe(&context.scope(), named(&new.name)?, &new.arguments, &new.body)?;
+    if signature.types().any(|it| matches!(it, DeclaredType::Row(_))) {
+        return Err(SqlError::unsupported(
+            "a procedure's parameter of a row type is not supported",
+        ));
     }
     let replaced = lock(context, &*txn, &procedure.name).await?;
     if replaced && !new.or_replace {
@@ -48,6 +51,10 @@ pub(super) async fn create(
         properties::forget(context, &*txn, old.id)?;
     } else {
         properties::own(context, &*txn, procedure.id)?;
+    }
+    set_signature(context, procedure.id, &signature)?;
+    if context.settings().is_on("check_function_bodies") {
+        read(&context.scope(), &procedure)?;
     }
     let (key, row) = to_row(&procedure)?;
     txn.put(key, row);
@@ -96,13 +103,13 @@ pub(super) fn describe(
     name: String,
     given: &[NewArgument],
     body: &str,
-) -> Result<ProcedureInfo, SqlError> {
+) -> Result<(ProcedureInfo, Signature), SqlError> {
     check_name(&name)?;
     if body.len() > MAX_BODY {
         let message = format!("the text of a procedure is longer than {} KiB", MAX_BODY >> 10);
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let mut arguments: Vec<Argument> = Vec::new();
+    let (mut arguments, mut signature) = (Vec::<Argument>::new(), Signature::default());
     for own in given {
         let name = fold(&own.name);
         check_name(&name)?;
@@ -115,11 +122,31 @@ pub(super) fn describe(
             let message = "input parameters after one with a default value must also have defaults";
             return Err(SqlError::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
+        let (pg_type, declared) = scope.routine_type(&own.data_type)?;
+        if own.mode != Mode::In && matches!(declared, Some(DeclaredType::Row(_))) {
+            return Err(SqlError::unsupported(
+                "an output parameter of a row type is not supported",
+            ));
+        }
+        signature.arguments.push(declared);
         // As in PostgreSQL, an argument's type has no length.
-        let pg_type = scope.routine_type(&own.data_type)?.without_modifier();
+        let pg_type = pg_type.without_modifier();
         arguments.push(Argument { name, mode: own.mode, pg_type, default: own.default.clone() });
     }
-    Ok(ProcedureInfo { id: 0, name, arguments, body: body.to_owned() })
+    Ok((ProcedureInfo { id: 0, name, arguments, body: body.to_owned() }, signature))
+}
+
+/// Records the declared types of a routine.
+pub(super) fn set_signature(
+    context: &mut StatementContext,
+    routine: u64,
+    signature: &Signature,
+) -> Result<(), SqlError> {
+    let (key, property) = signature.property(routine);
+    if property.as_ref() == context.catalog().property(&key) {
+        return Ok(());
+    }
+    properties::change(context, &*transaction(context)?, key, property)
 }
 
 /// Locks the row of a procedure, and returns whether it exists.

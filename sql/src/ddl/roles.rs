@@ -17,6 +17,7 @@ use meridian_txn::Mode;
 
 use super::{check_name, properties, transaction};
 use crate::context::StatementContext;
+use crate::context::settings::Settings;
 
 /// Most dumps name this role, so it always exists.
 const POSTGRES: &str = "postgres";
@@ -264,7 +265,7 @@ pub(super) fn change_default(
         defaults.clear();
         return Ok(());
     }
-    let name = context.settings().get(setting)?.0;
+    let name = &*Settings::canonical_name(setting)?;
     if name == "role" {
         return Err(SqlError::unsupported("a default for the setting role is not supported"));
     }

@@ -5,6 +5,7 @@
 
 use datafusion::sql::sqlparser::ast::{self, AlterTableOperation, ObjectName, TableConstraint};
 use meridian_sql_catalog::{TableInfo, temporary_owner};
+use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::definition::{Commented, Definition};
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::SqlError;
@@ -42,6 +43,7 @@ pub(super) async fn lock_named(
         }
         Task::Definition(definition) => of_definition(definition),
         Task::Statement(statement) => of_statement(statement),
+        Task::Command(Command::AlterConstraint(table, ..)) => Some((table, AccessExclusive)),
         Task::Begin(create, _) => Some(of_index(create)),
         _ => None,
     };

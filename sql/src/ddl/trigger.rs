@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, Expr};
-use meridian_sql_catalog::{CatalogSnapshot, TableInfo, TriggerInfo, Triggers};
+use meridian_sql_catalog::{CatalogSnapshot, Subject, TableInfo, TriggerInfo, Triggers};
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::statement::trigger::{NewTrigger, TriggerEvent, TriggerName};
 use meridian_sql_parser::walk::visit_expressions;
@@ -15,8 +15,8 @@ use meridian_txn::{Mode, TableMode};
 use super::alter::{current, position};
 use super::stored_text::{self, mentions};
 use super::{
-    change_table, check_name, function, lock_rows, new_id, no_table, properties, reference,
-    refuse_system, table_locks, transaction,
+    change_table, check_name, comment, function, lock_rows, new_id, no_table, properties,
+    reference, refuse_system, table_locks, transaction,
 };
 use crate::bind::BoundTrigger;
 use crate::context::StatementContext;
@@ -43,8 +43,15 @@ async fn change(
     let (txn, table) = (transaction(context)?, current(context, table)?);
     table_locks::lock(context, &table, TableMode::ShareRowExclusive).await?;
     lock_rows(context, &*txn, [table.as_ref()]).await?;
-    let mut triggers = context.catalog().triggers(table.id);
+    let catalog = context.catalog();
+    let mut triggers = catalog.triggers(table.id);
     how(&mut triggers)?;
+    for old in catalog.triggers(table.id).all {
+        let on = Subject::trigger(table.id, old.id);
+        if triggers.all.iter().all(|it| it.id != old.id) && catalog.comment(&on).is_some() {
+            comment::set(context, &*txn, on, None)?;
+        }
+    }
     triggers.all.sort_by(|one, other| one.name.cmp(&other.name));
     change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
     let (key, property) = triggers.property(table.id);
@@ -62,6 +69,13 @@ fn find<'t>(
             format!("trigger \"{name}\" for table \"{}\" does not exist", table.name),
         )
     })
+}
+
+/// The table and the id of a trigger.
+pub(super) fn named(scope: &Scope, name: &TriggerName) -> Result<(Arc<TableInfo>, u64), SqlError> {
+    let table = table_named(scope, &name.table)?;
+    let id = find(&mut scope.snapshot.triggers(table.id), &table, &name.trigger)?.id;
+    Ok((table, id))
 }
 
 fn check_free(triggers: &Triggers, table: &TableInfo, name: &str) -> Result<(), SqlError> {
@@ -96,7 +110,11 @@ pub(super) async fn create(
     let mut trigger = TriggerInfo::new(new_id(context).await?, new, called.routine.id);
     (trigger.columns, trigger.condition) = (columns, condition);
     change(context, table.id, |triggers| {
-        triggers.all.retain(|it| !(new.or_replace && it.name == trigger.name));
+        if let Some(at) =
+            triggers.all.iter().position(|it| new.or_replace && it.name == trigger.name)
+        {
+            trigger.id = triggers.all.remove(at).id;
+        }
         check_free(triggers, &table, &trigger.name)?;
         triggers.all.push(trigger);
         Ok(())

@@ -1,24 +1,21 @@
-//! Enum types and domains.
+//! Enum types and composite types, and what they share with [domains](super::domain).
 //!
 //! A new column takes a shared lock on its type's row, for which a change or drop of the type waits.
 
-use datafusion::common::DFSchema;
 use datafusion::sql::sqlparser::ast::{DataType, Ident, ObjectName};
-use meridian_sql_catalog::{
-    CheckInfo, ColumnInfo, Domain, Property, PropertyKey, TypeInfo, TypeValues,
-};
-use meridian_sql_parser::statement::object::NewDomain;
-use meridian_sql_parser::{build, fold};
-use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
+use meridian_sql_catalog::lookup::split;
+use meridian_sql_catalog::{CompositeType, Property, PropertyKey, TypeInfo, TypeValues};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::object::ObjectKind;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::Mode;
 
-use super::columns::check_defaults;
-use super::dependents::views_naming_type;
+use super::dependency_search::views_naming_type;
+use super::dependents::Thing;
 use super::schema::creation_schema;
-use super::{MAX_NAME, check_name, checks, choose_name, new_id, properties, transaction};
+use super::{MAX_NAME, check_name, new_id, properties, transaction};
 use crate::context::StatementContext;
-use crate::plan::user_objects::with_value;
-use crate::plan::{Scope, domains};
+use crate::plan::Scope;
 use crate::tablets::Transaction;
 
 pub(super) fn key(of: &TypeInfo) -> PropertyKey {
@@ -28,7 +25,31 @@ pub(super) fn key(of: &TypeInfo) -> PropertyKey {
 /// The user type with this name.
 pub(super) fn named(scope: &Scope, name: &ObjectName) -> Result<TypeInfo, SqlError> {
     let found = scope.user_type(&DataType::Custom(name.clone(), Vec::new()));
-    found.cloned().ok_or_else(|| SqlError::undefined_type(&name.to_string()))
+    found.cloned().ok_or_else(|| match composite_named(scope, name) {
+        Some(_) => SqlError::unsupported("altering a composite type is not supported"),
+        None => SqlError::undefined_type(&name.to_string()),
+    })
+}
+
+fn composite_named(scope: &Scope, name: &ObjectName) -> Option<CompositeType> {
+    scope.composite_type(&DataType::Custom(name.clone(), Vec::new()))
+}
+
+/// The type with this name, which must be a domain if `kind` says so.
+pub(super) fn of_kind(
+    scope: &Scope,
+    kind: ObjectKind,
+    name: &ObjectName,
+) -> Result<Thing, SqlError> {
+    let found = match composite_named(scope, name) {
+        Some(own) => Thing::Composite(own),
+        None => Thing::Type(named(scope, name)?),
+    };
+    if kind == ObjectKind::Domain && !matches!(&found, Thing::Type(own) if own.domain().is_some()) {
+        let message = format!("\"{}\" is not a domain", split(name).unwrap_or_default().1);
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+    }
+    Ok(found)
 }
 
 /// Locks the row of a type.
@@ -49,9 +70,10 @@ async fn take_name(
     name: &str,
 ) -> Result<(), SqlError> {
     check_name(name)?;
-    let taken = properties::lock(context, txn, &PropertyKey::of_type(schema, name), Mode::Update)
-        .await?
-        .is_some();
+    let mut taken = false;
+    for key in [PropertyKey::of_type(schema, name), CompositeType::key(schema, name)] {
+        taken |= properties::lock(context, txn, &key, Mode::Update).await?.is_some();
+    }
     let snapshot = context.catalog();
     if taken || snapshot.table(snapshot.schema_name(schema), name).is_some() {
         return Err(SqlError::new(
@@ -62,20 +84,47 @@ async fn take_name(
     Ok(())
 }
 
-async fn create(
+/// Reserves the name of a new type, and returns its id, its schema's id and that name.
+pub(super) async fn reserve(
     context: &mut StatementContext,
     name: &ObjectName,
-    values: impl FnOnce(&Scope, &str) -> Result<TypeValues, SqlError>,
-) -> Result<(), SqlError> {
+) -> Result<(u64, u64, String), SqlError> {
     let txn = transaction(context)?;
     let (schema, name) = creation_schema(context, &*txn, name).await?;
     let schema =
         context.catalog().schema(&schema).ok_or_else(|| super::schema::missing(&schema))?;
     take_name(context, &*txn, schema, &name).await?;
-    let values = values(&context.scope(), &name)?;
-    let new = TypeInfo { id: new_id(context).await?, schema, name, values };
-    properties::own(context, &*txn, new.id)?;
-    properties::change(context, &*txn, key(&new), Some(Property::Type(new)))
+    let id = new_id(context).await?;
+    properties::own(context, &*txn, id)?;
+    Ok((id, schema, name))
+}
+
+pub(super) fn store(context: &mut StatementContext, new: TypeInfo) -> Result<(), SqlError> {
+    properties::change(context, &*transaction(context)?, key(&new), Some(Property::Type(new)))
+}
+
+pub(super) async fn create_composite(
+    context: &mut StatementContext,
+    name: &ObjectName,
+    given: &[(Ident, DataType)],
+) -> Result<(), SqlError> {
+    let (scope, mut attributes) = (context.scope(), Vec::new());
+    if given.is_empty() {
+        return Err(SqlError::unsupported("a composite type without attributes is not supported"));
+    }
+    for (name, data_type) in given {
+        let name = fold(name);
+        check_name(&name)?;
+        if attributes.iter().any(|(other, _)| *other == name) {
+            let message = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+        attributes.push((name, scope.field_type(data_type)?));
+    }
+    let (id, schema, name) = reserve(context, name).await?;
+    let (key, new) =
+        (CompositeType::key(schema, &name), CompositeType::new(id, schema, name, attributes));
+    properties::change(context, &*transaction(context)?, key, Some(new.property()))
 }
 
 /// Refuses a label that is too long, or is among the others.
@@ -105,50 +154,12 @@ pub(super) async fn create_enum(
         .iter()
         .enumerate()
         .try_for_each(|(place, label)| check_label(label, &labels[..place]))?;
-    create(context, name, |_, _| Ok(TypeValues::Enum(labels.to_vec()))).await
-}
-
-pub(super) async fn create_domain(
-    context: &mut StatementContext,
-    new: &NewDomain,
-) -> Result<(), SqlError> {
-    create(context, &new.name, |scope, name| domain(scope, name, new).map(TypeValues::Domain)).await
-}
-
-fn domain(scope: &Scope, name: &str, new: &NewDomain) -> Result<Domain, SqlError> {
-    if scope.user_type(&new.base).is_some() {
-        return Err(SqlError::unsupported(
-            "a domain over an enum type or another domain is not supported",
-        ));
-    }
-    let base = PgType::column_from_sql(&new.base)?;
-    let default = new.default.as_ref().map(ToString::to_string);
-    let mut column =
-        [ColumnInfo { id: 1, name: name.to_owned(), pg_type: base, nullable: true, default }];
-    check_defaults(scope, &mut column)?;
-    let (mut all, value) = (Vec::<CheckInfo>::new(), build::cast(build::null(), new.base.clone()));
-    for (given, condition) in &new.checks {
-        checks::check_boolean(scope, &DFSchema::empty(), &with_value(condition.clone(), &value))?;
-        let is_taken = |name: &str| all.iter().any(|other| other.name == name);
-        let own = given.as_ref().map_or_else(|| choose_name((name, ""), "check", is_taken), fold);
-        if is_taken(&own) {
-            return Err(SqlError::new(
-                SqlState::DUPLICATE_OBJECT,
-                format!("constraint \"{own}\" for domain \"{name}\" already exists"),
-            ));
-        }
-        all.push(CheckInfo {
-            name: own,
-            expression: scope.stored_text(condition, &domains::value_schema(base)?)?,
-        });
-    }
-    all.sort_by(|one, other| one.name.cmp(&other.name));
-    let [ColumnInfo { default, .. }] = column;
-    Ok(Domain { base, not_null: new.not_null, default, checks: all })
+    let (id, schema, name) = reserve(context, name).await?;
+    store(context, TypeInfo { id, schema, name, values: TypeValues::Enum(labels.to_vec()) })
 }
 
 /// Stores a changed type.
-async fn replace(
+pub(super) async fn replace(
     context: &mut StatementContext,
     old: &TypeInfo,
     new: TypeInfo,
@@ -156,7 +167,7 @@ async fn replace(
     let txn = transaction(context)?;
     lock(context, &*txn, old, Mode::Update).await?;
     properties::change(context, &*txn, key(old), None)?;
-    properties::change(context, &*txn, key(&new), Some(Property::Type(new)))
+    store(context, new)
 }
 
 /// ALTER TYPE ... ADD VALUE.

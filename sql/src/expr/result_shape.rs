@@ -47,8 +47,8 @@ impl ResultShape {
         let mut columns: Columns =
             outputs.map(|it| (it.name.clone(), catalog.current_type(it.pg_type))).collect();
         let is_row = function.returns == PgType::Record;
-        if let Some(table) = result.row_type.and_then(|id| catalog.table_by_id(id)) {
-            columns = row_type(table);
+        if let Some(declared) = result.row_type.and_then(|id| catalog.row_columns(id)) {
+            columns = declared;
         } else if is_row {
             for (number, (name, _)) in (1..).zip(&mut columns).filter(|(_, it)| it.0.is_empty()) {
                 *name = format!("column{number}");

@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{CatalogSnapshot, Domain, TypeInfo};
+use meridian_sql_catalog::{CatalogSnapshot, TypeInfo};
 use meridian_sql_functions::arithmetic::checked::checked;
 use meridian_sql_types::error::external;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, assign};
@@ -31,20 +31,21 @@ pub(super) fn function_name(domain: &TypeInfo) -> String {
     format!("{PREFIX}{}", domain.oid())
 }
 
-/// The conditions on `VALUE` that a value of a domain must not violate, each with its error.
+/// The conditions on `VALUE` that a value of a type must not violate, each with its error. Those of
+/// its base domains come first.
 pub(crate) fn conditions(
     snapshot: &CatalogSnapshot,
-    name: &str,
-    domain: &Domain,
+    of: &TypeInfo,
 ) -> Result<Vec<(ast::Expr, SqlError)>, SqlError> {
-    let mut conditions = Vec::new();
-    if domain.not_null {
+    let (name, mut conditions) = (&of.name, Vec::new());
+    let domains: Vec<_> = snapshot.with_base_domains(of).filter_map(TypeInfo::domain).collect();
+    if domains.iter().any(|domain| domain.not_null) {
         let message = format!("domain {name} does not allow null values");
         let value = Box::new(ast::Expr::Identifier(ast::Ident::new("value")));
         let error = SqlError::new(SqlState::NOT_NULL_VIOLATION, message);
         conditions.push((ast::Expr::IsNotNull(value), error));
     }
-    for check in &domain.checks {
+    for check in domains.iter().rev().flat_map(|domain| &domain.checks) {
         let message =
             format!("value for domain {name} violates check constraint \"{}\"", check.name);
         let error = SqlError::new(SqlState::CHECK_VIOLATION, message).constraint(&check.name);
@@ -81,8 +82,8 @@ pub(super) fn function(scope: &Scope, name: &str) -> Option<Arc<ScalarUDF>> {
         let physical = physical.and_then(|it| checked(scope.physical_expression(&it, &schema)?));
         Ok((physical.map_err(|e| sql_error(&e))?, error))
     };
-    let conditions = conditions(&scope.snapshot, &own.name, domain)
-        .and_then(|all| all.into_iter().map(compile).collect());
+    let conditions =
+        conditions(&scope.snapshot, own).and_then(|all| all.into_iter().map(compile).collect());
     Some(Arc::new(ScalarUDF::from(DomainCheck {
         name: name.to_owned(),
         schema: Arc::clone(schema.inner()),

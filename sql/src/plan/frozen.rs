@@ -11,11 +11,11 @@ use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast::{self, DataType, TimezoneInfo, Value};
 use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_parser::build;
-use meridian_sql_parser::walk::visit_expressions_mut;
+use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
 use meridian_sql_types::{BaseType, PgType, SqlError, text};
 
-use super::Scope;
 use super::analyze::cast;
+use super::{Scope, extensions};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::tree::Tree;
@@ -41,6 +41,7 @@ impl Scope {
                 "a user function in the WHEN condition of a trigger is not supported",
             ));
         }
+        self.refuse_row_casts(expr)?;
         let row = |alias| DFSchema::try_from_qualified_schema(alias, &codec::schema(table));
         let both =
             row("old").and_then(|old| old.join(&row("new")?)).map_err(|error| sql_error(&error))?;
@@ -59,6 +60,7 @@ impl Scope {
                 "a user function in a default, a constraint, a generated column or an index is not supported",
             ));
         }
+        self.refuse_row_casts(expr)?;
         let mut expr = expr.clone();
         let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
             if let ast::Expr::CompoundIdentifier(path) = expr {
@@ -67,6 +69,18 @@ impl Scope {
             ControlFlow::Continue(())
         });
         Ok(self.freeze_all(expr, columns))
+    }
+
+    fn refuse_row_casts(&self, expr: &ast::Expr) -> Result<(), SqlError> {
+        let found = visit_expressions(expr, |expr| match expr {
+            ast::Expr::Cast { data_type, .. } if self.row_type(data_type).is_some() => {
+                let message =
+                    "a cast to a row type in a table's or domain's definition is not supported";
+                ControlFlow::Break(SqlError::unsupported(message))
+            }
+            _ => ControlFlow::Continue(()),
+        });
+        found.break_value().map_or(Ok(()), Err)
     }
 
     fn freeze_all(&self, mut expr: ast::Expr, columns: &DFSchema) -> ast::Expr {
@@ -84,6 +98,9 @@ impl Scope {
                     if let Some(own) = self.user_type(data_type) {
                         *data_type = build::user_type(own.oid());
                     }
+                }
+                ast::Expr::Function(call) => {
+                    extensions::resolve(&self.snapshot, &self.search_path, &mut call.name);
                 }
                 _ => {}
             }

@@ -8,22 +8,24 @@
 //! | `FROM f(x)` | `FROM (SELECT (row).a, (row).b FROM (SELECT unnest(f(x)) AS row)) AS f` |
 //! | `SELECT f(x)`, of a set | `SELECT unnest(f(x))` |
 
+use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     self, AccessExpr, Expr, FunctionArg, FunctionArgExpr, SelectItem, TableAlias, TableFactor,
 };
-use meridian_sql_catalog::FunctionInfo;
+use meridian_sql_catalog::{DeclaredType, FunctionInfo};
+use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
-use super::Scope;
 use super::user_objects::built_in_name;
+use super::{Scope, row_casts};
 use crate::expr::Routine;
 use crate::expr::result_shape::{ListCall, ORDINALITY, ResultShape};
 use crate::expr::routine::USER_FUNCTION;
 use crate::rewrite::dialect::{called_in_from, rewrite_expression};
 
-/// A parameter's name, type and default.
-type Parameter<'p> = (&'p str, PgType, Option<&'p str>);
+/// A parameter's name, type and default, and the id of its row type.
+type Parameter<'p> = (&'p str, PgType, Option<&'p str>, Option<u64>);
 
 /// Gives the call of a routine all its arguments, with the declared types.
 pub(super) fn complete(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
@@ -45,7 +47,8 @@ pub(super) fn complete(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
         && let Some((_, lists, _)) = Routine::built_in(&name)
     {
         let types = lists.iter().find(|it| it.len() == list.args.len());
-        let parameters = types.ok_or_else(|| missing(&name))?.iter().map(|it| ("", *it, None));
+        let parameters =
+            types.ok_or_else(|| missing(&name))?.iter().map(|it| ("", *it, None, None));
         *expr = build::call(&name, arguments(scope, &name, parameters.collect(), &list.args)?);
     } else if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(operand))] = list.args.as_slice()
         && let Some(name) = built_in_name(&call.name).filter(|it| !scope.is_built_in(it))
@@ -96,7 +99,7 @@ fn defined_types(
     alias: &mut TableAlias,
 ) -> Result<Vec<PgType>, SqlError> {
     let given = alias.columns.iter_mut().filter_map(|it| it.data_type.take());
-    let types = given.map(|it| scope.routine_type(&it)).collect::<Result<Vec<_>, _>>()?;
+    let types = given.map(|it| scope.field_type(&it)).collect::<Result<Vec<_>, _>>()?;
     if types.is_empty() == shape.columns.is_empty() {
         return Err(SqlError::syntax(if types.is_empty() {
             "a column definition list is required for functions returning \"record\""
@@ -121,8 +124,15 @@ fn user_call(
 ) -> Result<Expr, SqlError> {
     scope.require_usage(scope.snapshot.schema_name(function.schema))?;
     let routine = &function.routine;
-    let parameters =
-        routine.inputs().map(|it| (it.name.as_str(), it.pg_type, it.default.as_deref()));
+    let signature = scope.snapshot.signature(routine.id);
+    let inputs = routine.arguments.iter().enumerate().filter(|(_, it)| it.mode != Mode::Out);
+    let parameters = inputs.map(|(position, it)| {
+        let row_type = match signature.argument(position) {
+            Some(DeclaredType::Row(id)) => Some(id),
+            _ => None,
+        };
+        (it.name.as_str(), it.pg_type, it.default.as_deref(), row_type)
+    });
     let mut arguments = arguments(scope, &routine.name, parameters.collect(), given)?;
     let mut name = format!("{USER_FUNCTION}{}", routine.id);
     if let Some(call) = list_call {
@@ -146,17 +156,20 @@ fn arguments(
     let mut given = vec![None; parameters.len()];
     for (place, argument) in list.iter().enumerate() {
         let (place, value) = match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => (Some(place), value),
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => (Some(place), value.clone()),
+            FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(row)) => {
+                (Some(place), Expr::QualifiedWildcard(row.clone(), AttachedToken::empty()))
+            }
             FunctionArg::Named { name, arg: FunctionArgExpr::Expr(value), .. } => {
-                (parameters.iter().position(|own| own.0 == fold(name)), value)
+                (parameters.iter().position(|own| own.0 == fold(name)), value.clone())
             }
             _ => return Err(missing(name)),
         };
         let slot = place.and_then(|place| given.get_mut(place));
-        *slot.ok_or_else(|| missing(name))? = Some(value.clone());
+        *slot.ok_or_else(|| missing(name))? = Some(value);
     }
     let mut arguments = Vec::new();
-    for (given, (_, pg_type, default)) in given.into_iter().zip(parameters) {
+    for (given, (_, pg_type, default, row_type)) in given.into_iter().zip(parameters) {
         let value = if let Some(value) = given {
             value
         } else {
@@ -164,8 +177,9 @@ fn arguments(
             rewrite_expression(&mut value);
             value
         };
-        arguments.push(match pg_type {
-            PgType::Unknown => value,
+        arguments.push(match (pg_type, row_type) {
+            (_, Some(id)) => row_casts::cast(value, id),
+            (PgType::Unknown, _) => value,
             _ if pg_type.is_oid() && pg_type != PgType::Oid => {
                 build::call(&format!("{}in", pg_type.typname()), vec![value])
             }

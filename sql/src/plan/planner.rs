@@ -41,7 +41,7 @@ use super::cte::{materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::optimizer::simplify::simplify;
 use super::scope::{Scope, undefined_table};
-use super::{decorrelate, domains, object_names, type_of, user_objects};
+use super::{decorrelate, domains, extensions, object_names, row_casts, type_of, user_objects};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::plan;
@@ -371,8 +371,15 @@ impl ContextProvider for Scope {
         if found.is_some() && !functions::is_foreign(name) {
             return found.cloned();
         }
-        if let Some(check) = domains::function(self, name) {
-            return Some(check);
+        if let Some(own) = name.strip_prefix(extensions::PREFIX)
+            && functions::extensions::with_function(own).is_some()
+        {
+            return self.session.scalar_functions().get(own).cloned();
+        }
+        if let Some(cast) =
+            domains::function(self, name).or_else(|| row_casts::function(self, name))
+        {
+            return Some(cast);
         }
         // What isn't there is refused with the types of its arguments, which only a function sees.
         let another = self.is_other_function(name) || name.contains('.');

@@ -9,7 +9,7 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
-use datafusion::execution::{SessionStateDefaults, TaskContext};
+use datafusion::execution::{FunctionRegistry, SessionStateDefaults, TaskContext};
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::prelude::SessionConfig;
 use futures::FutureExt;
@@ -101,7 +101,13 @@ impl Resources {
             .with_disk_manager_builder(disk)
             .build_arc()
             .map_err(|e| sql_error(&e))?;
-        let base = base_state(Arc::clone(&runtime), tablets.env());
+        let mut base = base_state(Arc::clone(&runtime), tablets.env());
+        // The tablets keep the node's functions.
+        let clock = Arc::downgrade(&tablets);
+        let clock = move || clock.upgrade().map_or(0, |it| it.now().middle().as_micros());
+        for function in functions::extensions::volatile_functions(Some(tablets.env()), clock) {
+            base.register_udf(Arc::new(function)).map_err(|e| sql_error(&e))?;
+        }
         let functions = base.task_ctx();
         let catalog = Arc::new(CatalogCache::new(Arc::clone(&tablets), !protocol.has_leaders()));
 

@@ -1,22 +1,22 @@
 //! Resolves the names of user types and user functions in a statement.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{
     self, DataType, Expr, Ident, ObjectName, TableFactor, Visit, VisitMut, VisitorMut,
 };
-use meridian_sql_catalog::lookup::{function_named, split, user_type};
-use meridian_sql_catalog::{CatalogSnapshot, FunctionInfo, TableInfo, TypeInfo};
+use meridian_sql_catalog::lookup::{composite_type, function_named, split, user_type};
+use meridian_sql_catalog::{CatalogSnapshot, CompositeType, DeclaredType, FunctionInfo, TypeInfo};
 use meridian_sql_parser::inspect::called_functions;
 use meridian_sql_parser::walk::{WalkMut, visit_expressions_mut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError};
 
-use super::{Scope, domains, function_calls};
+use super::{Scope, domains, extensions, function_calls, row_casts};
 use crate::expr::Routine;
 use crate::expr::routine::{CURRENT_SETTING, USER_FUNCTION};
+use crate::rewrite::dialect::without_precision;
 
 /// The type that a parsed type names; for a domain, its base type.
 pub(crate) fn type_named(
@@ -24,10 +24,22 @@ pub(crate) fn type_named(
     path: &[String],
     data_type: &DataType,
 ) -> Result<PgType, SqlError> {
-    if let DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type
-        && user_type(catalog, path, element).is_some()
+    if let DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type {
+        if user_type(catalog, path, element).is_some() {
+            return Err(SqlError::unsupported(
+                "an array of an enum type or domain is not supported",
+            ));
+        }
+        if composite_type(catalog, path, element).is_some() {
+            return Err(SqlError::unsupported("an array of a composite type is not supported"));
+        }
+    }
+    if user_type(catalog, path, data_type).is_none()
+        && composite_type(catalog, path, data_type).is_some()
     {
-        return Err(SqlError::unsupported("an array of an enum type or domain is not supported"));
+        return Err(SqlError::unsupported(
+            "a composite type is supported only in routines and casts",
+        ));
     }
     user_type(catalog, path, data_type)
         .map_or_else(|| PgType::from_sql(data_type), |own| Ok(own.pg_type()))
@@ -42,28 +54,55 @@ impl Scope {
         type_named(&self.snapshot, &self.search_path, data_type)
     }
 
-    /// The type of a routine's parameter, variable or result.
-    pub(crate) fn routine_type(&self, data_type: &DataType) -> Result<PgType, SqlError> {
-        let refuse = |what: &str| Err(SqlError::unsupported(format!("{what} is not supported")));
-        if self.user_type(data_type).is_some_and(|it| it.domain().is_some()) {
-            return refuse("a domain in a routine's declarations");
-        }
-        if self.row_type(data_type).is_some() {
-            return refuse("a row type as a parameter or as a column");
-        }
-        if let DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type
-            && self.row_type(element).is_some()
-        {
-            return refuse("an array of a row type");
-        }
-        self.type_named(data_type)
+    pub(crate) fn composite_type(&self, data_type: &DataType) -> Option<CompositeType> {
+        composite_type(&self.snapshot, &self.search_path, data_type)
+            .filter(|_| self.user_type(data_type).is_none())
     }
 
-    /// The table whose name is used as a type.
-    pub(crate) fn row_type(&self, data_type: &DataType) -> Option<Arc<TableInfo>> {
+    /// The type of a routine's parameter, variable or result, without the precision of its seconds.
+    pub(crate) fn routine_type(
+        &self,
+        data_type: &DataType,
+    ) -> Result<(PgType, Option<DeclaredType>), SqlError> {
+        if let Some(id) = self.row_type(data_type) {
+            return Ok((PgType::Record, Some(DeclaredType::Row(id))));
+        }
+        match data_type {
+            DataType::Custom(name, _)
+                if built_in_name(name).is_some_and(|it| it == "refcursor") =>
+            {
+                return Ok((PgType::Text, Some(DeclaredType::Cursor)));
+            }
+            DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _))
+                if self.row_type(element).is_some() =>
+            {
+                return Err(SqlError::unsupported("an array of a row type is not supported"));
+            }
+            _ => {}
+        }
+        let domain = self.user_type(data_type).filter(|it| it.domain().is_some());
+        Ok((
+            self.type_named(&without_precision(data_type).0)?,
+            domain.map(|it| DeclaredType::Domain(it.id)),
+        ))
+    }
+
+    /// The type of a composite type's attribute, or of a column in a column definition list.
+    pub(crate) fn field_type(&self, data_type: &DataType) -> Result<PgType, SqlError> {
+        match self.routine_type(data_type)? {
+            (_, None) => self.type_named(data_type),
+            _ => {
+                Err(SqlError::unsupported(format!("a field of type {data_type} is not supported")))
+            }
+        }
+    }
+
+    /// The id of the composite type or the table whose name is used as a type.
+    pub(crate) fn row_type(&self, data_type: &DataType) -> Option<u64> {
         let DataType::Custom(name, _) = data_type else { return None };
-        self.type_named(data_type).err()?;
-        self.table_named(&object_name_to_table_reference(name.clone(), true).ok()?)
+        self.type_named(&without_precision(data_type).0).err()?;
+        let table = || self.table_named(&object_name_to_table_reference(name.clone(), true).ok()?);
+        self.composite_type(data_type).map(|it| it.id).or_else(|| Some(table()?.id))
     }
 
     /// The user function that a name stands for.
@@ -142,14 +181,23 @@ impl VisitorMut for Resolver<'_> {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         match expr {
-            Expr::Cast { data_type, .. } => {
-                if let Some(own) =
+            Expr::Cast { data_type, expr: operand, .. } => {
+                if let Some(id) = self.scope.row_type(data_type) {
+                    *expr = row_casts::cast(build::take(operand), id);
+                } else if let Some(own) =
                     self.scope.user_type(data_type).filter(|it| it.domain().is_some())
                 {
                     *expr = build::call(&domains::function_name(own), vec![build::take(expr)]);
                 }
             }
             Expr::Function(call) => {
+                if extensions::resolve(
+                    &self.scope.snapshot,
+                    &self.scope.search_path,
+                    &mut call.name,
+                ) {
+                    return ControlFlow::Continue(());
+                }
                 if self.changes_settings
                     && built_in_name(&call.name).is_some_and(|it| it == "current_setting")
                 {

@@ -3,9 +3,10 @@
 use std::sync::{Arc, Mutex};
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CatalogSnapshot, DeclaredType};
 use meridian_sql_parser::Statement;
 use meridian_sql_parser::statement::cursor::Scroll;
-use meridian_sql_types::{PgType, SqlState};
+use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::conditions::Condition;
 use super::deterministic::Operations;
@@ -34,6 +35,10 @@ pub(crate) struct Program {
     /// Whether it may move a cursor backward, so that its cursors retain their rows.
     pub(super) scrolls: bool,
     pub(super) operations: Operations,
+    /// The input parameters that have a domain.
+    pub(super) domain_inputs: Vec<usize>,
+    /// For each column of a function's result, the id of its domain.
+    pub(super) result_domains: Vec<Option<u64>>,
 }
 
 /// The variable that says whether the last statement has found a row.
@@ -47,6 +52,10 @@ pub(super) struct Variable {
     pub(super) not_null: bool,
     /// The declared type of an array's elements, if it has a length or a precision.
     pub(super) element: Option<PgType>,
+    /// The id of its domain.
+    pub(super) domain: Option<u64>,
+    /// The number of digits that its seconds keep.
+    pub(super) precision: Option<u8>,
     /// Set for a cursor variable, which holds the cursor's name.
     pub(super) cursor: Option<Cursor>,
 }
@@ -59,7 +68,34 @@ impl Variable {
             constant: false,
             not_null: false,
             element: None,
+            domain: None,
+            precision: None,
             cursor: None,
+        }
+    }
+
+    pub(super) fn require_writable(&self) -> Result<(), SqlError> {
+        if self.constant {
+            let message = format!("variable \"{}\" is declared CONSTANT", self.name);
+            return Err(SqlError::new(SqlState::ERROR_IN_ASSIGNMENT, message));
+        }
+        Ok(())
+    }
+
+    /// A variable of a type that [`Scope::routine_type`](crate::plan::Scope::routine_type) has returned.
+    pub(super) fn declared(
+        catalog: &CatalogSnapshot,
+        name: impl Into<String>,
+        (pg_type, declared): (PgType, Option<DeclaredType>),
+    ) -> Self {
+        let plain = Self::new(name, Kind::Of(pg_type));
+        match declared {
+            Some(DeclaredType::Domain(id)) => Self { domain: Some(id), ..plain },
+            Some(DeclaredType::Row(id)) => {
+                Self { kind: Kind::Row(catalog.row_columns(id).unwrap_or_default()), ..plain }
+            }
+            Some(DeclaredType::Cursor) => Self { cursor: Some(Cursor::Unbound), ..plain },
+            _ => plain,
         }
     }
 }
@@ -67,7 +103,7 @@ impl Variable {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Of(PgType),
-    /// A row of a table's type.
+    /// A row of a table's type or a composite type.
     Row(Columns),
     /// A row of whatever columns it is given.
     Record,
@@ -101,6 +137,12 @@ pub(super) enum Part {
     Element(usize),
     /// The element with this subscript.
     ElementAt(i32),
+    /// An array's elements, numbered from 1.
+    Values,
+    /// By how much an array's first subscript exceeds 1.
+    Shift,
+    /// What precedes the text of an array whose first subscript is not 1: `[0:2]=`.
+    Bounds,
 }
 
 /// The left side of an assignment.

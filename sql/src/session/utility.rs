@@ -13,6 +13,7 @@ use meridian_sql_types::{
 use super::{Session, named_statements};
 use crate::context::StatementContext;
 use crate::context::authority::NO_ROLE;
+use crate::context::settings::Settings;
 use crate::outcome::{Outcome, result_rows};
 
 /// The columns of a statement's result, if it is one of those that are run here: `Some(None)` for
@@ -29,8 +30,9 @@ pub(super) fn columns(
                 .to_vec()
         }
         ast::Statement::ShowVariable { variable } => {
-            let (name, _) = session.context.settings().get(&shown_name(variable))?;
-            vec![ColumnDescription::new(name, PgType::Text)]
+            // A custom setting may be among the defaults that the statement is yet to apply.
+            let name = Settings::canonical_name(&shown_name(variable))?;
+            vec![ColumnDescription::new(&*name, PgType::Text)]
         }
         ast::Statement::Execute { .. } => {
             let statement = session.kept(&named_statements::executed(statement)?)?;
@@ -102,11 +104,6 @@ pub(super) fn run_in_context(
             let columns = vec![ColumnDescription::new(name, PgType::Text)];
             let value: ArrayRef = Arc::new(StringArray::from(vec![value]));
             result_rows(columns, vec![value], "SHOW", false)
-        }
-        Statement::CreateExtension(extension) if fold(&extension.name) == "pg_stat_statements" => {
-            context
-                .notice(Notice::remark("extension \"pg_stat_statements\" is built in, skipping"));
-            done("CREATE EXTENSION")
         }
         // There is no LISTEN, so a session never has a channel to leave.
         Statement::UNLISTEN { .. } => done("UNLISTEN"),
@@ -200,6 +197,15 @@ fn run_set(context: &mut StatementContext, set: &ast::Set) -> Result<Outcome, Sq
             } else {
                 let value = if name.eq_ignore_ascii_case("search_path") {
                     schemas(values)?
+                } else if let [
+                    ast::Expr::Value(ast::ValueWithSpan {
+                        value: ast::Value::Boolean(value), ..
+                    }),
+                ] = values.as_slice()
+                    && name.contains('.')
+                {
+                    // A custom setting keeps the word.
+                    value.to_string()
                 } else {
                     setting_value(values)?
                 };

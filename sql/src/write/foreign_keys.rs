@@ -17,7 +17,7 @@ use std::sync::Arc;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::{Column, ScalarValue};
 use datafusion::logical_expr::utils::{conjunction, disjunction};
-use datafusion::logical_expr::{Expr, col, lit};
+use datafusion::logical_expr::{Expr, col};
 use futures::StreamExt;
 use meridian_sql_catalog::{ForeignKey, Subject, TableInfo, relation_oid};
 use meridian_sql_types::SqlError;
@@ -33,6 +33,7 @@ use crate::error_mapping::QueryError;
 use crate::exec::rows::rows_of;
 use crate::exec::scan::ranges::MAX_BRANCHES;
 use crate::exec::scan::{Modes, ScanContext, TabletTable, Under};
+use crate::plan::analyze::comparison::equal_to;
 use crate::query::row_versions;
 
 /// Runs the referential actions for a statement's changes, and checks all references.
@@ -194,9 +195,7 @@ pub(super) async fn rows_with(
     let equal = |values: &Vec<ScalarValue>| {
         let equal = table.positions_of(ids).zip(values).map(|(position, value)| {
             let column = &table.columns[position];
-            // No row has a value that its column cannot hold.
-            let value = value.cast_to(&column.pg_type.arrow_type()).ok()?;
-            Some(col(Column::from_name(&column.name)).eq(lit(value)))
+            equal_to(col(Column::from_name(&column.name)), &column.pg_type.arrow_type(), value)
         });
         conjunction(equal.collect::<Option<Vec<_>>>()?)
     };

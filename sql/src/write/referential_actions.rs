@@ -53,7 +53,7 @@ pub(super) async fn run(work: &Work<'_>, changes: &mut Changes) -> Result<(), Qu
         }
     }
     for mut orphans in forbidden {
-        if orphans.action == NoAction && !work.staged().triggers.is_empty() {
+        if orphans.action == NoAction && work.staged().triggers.has_triggers() {
             // The changes may have reached the transaction since, for a trigger.
             orphans.forget_replaced(work, changes).await?;
         }

@@ -36,8 +36,8 @@ pub(crate) struct TriggerQueue {
 }
 
 impl TriggerQueue {
-    pub(super) fn is_empty(&self) -> bool {
-        !self.is_used
+    pub(super) fn has_triggers(&self) -> bool {
+        self.is_used
     }
 
     pub(super) fn expect_triggers(&mut self) {

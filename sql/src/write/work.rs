@@ -153,7 +153,7 @@ impl<'w> Work<'w> {
         if let Some(copied) = copied {
             queue = copied.progress().due_with(queue);
         }
-        if !queue.is_empty() {
+        if queue.has_triggers() {
             Box::pin(fire_queued(self, queue)).await?;
         }
         Ok(result)
@@ -173,7 +173,7 @@ impl<'w> Work<'w> {
             && !self.is_staged
             && !self.locks_new_keys
             && !self.execution.routines.needs_block()
-            && self.staged().triggers.is_empty()
+            && !self.staged().triggers.has_triggers()
     }
 
     /// Locks keys and returns their rows, with all changes that have reached the transaction.
@@ -256,15 +256,19 @@ impl<'w> Work<'w> {
         Ok(table)
     }
 
-    /// Computes the generated columns of a new row, and checks its domains, NOT NULL and CHECK.
+    /// Rounds the times of a new row, computes its generated columns, and checks its domains, NOT NULL and CHECK.
     pub(super) async fn complete(
         &self,
         table: &TableInfo,
         rules: &RowRules,
         row: &mut [ScalarValue],
     ) -> Result<(), SqlError> {
-        for (position, generated) in &rules.generated {
-            row[*position] = generated.value(row)?;
+        rules.round(row)?;
+        if !rules.generated.is_empty() {
+            for (position, generated) in &rules.generated {
+                row[*position] = generated.value(row)?;
+            }
+            rules.round(row)?;
         }
         self.verify(&rules.domains, row).await?.map_or(Ok(()), Err)?;
         let null = table
@@ -276,7 +280,10 @@ impl<'w> Work<'w> {
             Some((column, _)) => Some(SqlError::not_null(&table.schema, &table.name, &column.name)),
             None => self.verify(&rules.checks, row).await?,
         };
-        violation.map_or(Ok(()), |error| Err(error.detail(failing_row(table, row))))
+        violation.map_or(Ok(()), |mut error| {
+            error.detail.get_or_insert_with(|| failing_row(table, row));
+            Err(error)
+        })
     }
 
     /// Completes many rows at once. If it returns `None`, each must go through [`Self::complete`], which
@@ -290,8 +297,13 @@ impl<'w> Work<'w> {
         if rows.len() < MANY_ROWS {
             return None;
         }
-        for (position, generated) in &rules.generated {
-            set_column(rows, *position, &generated.of_rows(rows)?).ok()?;
+        let round = |rows: &mut [Row]| rows.iter_mut().try_for_each(|row| rules.round(row)).ok();
+        round(rows)?;
+        if !rules.generated.is_empty() {
+            for (position, generated) in &rules.generated {
+                set_column(rows, *position, &generated.of_rows(rows)?).ok()?;
+            }
+            round(rows)?;
         }
         for check in rules.domains.iter().chain(&rules.checks) {
             self.evaluator

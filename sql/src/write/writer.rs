@@ -77,6 +77,7 @@ impl<'w> TableWriter<'w> {
         if let Some(new) = &mut new {
             // They are computed afterwards.
             self.write.rules.generated.iter().for_each(|(at, _)| new[*at] = ScalarValue::Null);
+            self.write.rules.round(new)?;
         }
         Box::pin(firing.before_row(old, new)).await
     }

@@ -32,8 +32,8 @@
 //! Caveats, where Arrow is narrower than PostgreSQL: a timestamp ends on 294247-01-10 (PostgreSQL's
 //! 30 years later), an interval's time part holds 2,562,047 hours, a
 //! `numeric` has at most 38 digits before the point and 36 behind it (as many as its precision says, if it
-//! has one) and neither NaN nor infinity, `timestamp(p)` is
-//! accepted only for p = 6. What doesn't fit is refused, never rounded silently.
+//! has one) and neither NaN nor infinity. What doesn't fit is refused, never rounded silently. A [`PgType`] has no
+//! precision for seconds: the engine keeps that of `timestamp(p)` beside it.
 
 pub mod calendar;
 pub mod cell;

@@ -52,6 +52,12 @@ impl Subject {
         Self { relation: table, part: "interleave".to_owned() }
     }
 
+    /// A trigger of a table, by its id.
+    #[must_use]
+    pub fn trigger(table: u64, id: u64) -> Self {
+        Self { relation: table, part: format!("trigger {id}") }
+    }
+
     /// A schema.
     #[must_use]
     pub fn schema(name: &str) -> Self {

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::access::{Access, Grant, Securable};
+use super::composite::CompositeType;
+use super::extension::ExtensionInfo;
 use super::guards::words;
 use super::property::{CLUSTER, Property, PropertyKey};
 use super::read_set::{Lookup, ReadSet, Search, hash, hash_key};
@@ -154,8 +156,10 @@ impl<'c> Difference<'c> {
                 }
             }
             _ => {
-                self.add_object(object);
-                self.add_names(object);
+                let own = CompositeType::of(property).map(|it| it.id);
+                let own = own.or_else(|| Some(ExtensionInfo::of(property)?.id)).unwrap_or(object);
+                self.add_object(own);
+                self.add_names(own);
             }
         }
     }

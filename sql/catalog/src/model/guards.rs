@@ -44,7 +44,8 @@ impl Guards {
             let body = procedure.body.to_lowercase();
             let names = words(&body).filter_map(|word| Lookup::name(PUBLIC, word));
             let tables: Vec<u64> = names.flat_map(|name| guards.of_lookup(name)).collect();
-            guards.add([Some(Lookup::Procedure(hash(&procedure.name)))], tables);
+            let name = Some(Lookup::Procedure(hash(&procedure.name)));
+            guards.add([name, Lookup::object(procedure.id)], tables);
         }
         guards
     }
@@ -54,7 +55,9 @@ impl Guards {
         for index in catalog.indexes_of(table.id) {
             lookups.extend([Lookup::object(index.id), Lookup::name(&index.schema, &index.name)]);
         }
-        lookups.extend(catalog.column_types(table.id).map(|(_, of)| Lookup::object(of.id)));
+        let types =
+            catalog.column_types(table.id).flat_map(|(_, of)| catalog.with_base_domains(of));
+        lookups.extend(types.map(|of| Lookup::object(of.id)));
         lookups.extend(catalog.owned_sequences(table.id).map(|it| Lookup::object(it.id)));
         if temporary_owner(&table.schema).is_none() {
             // A default names a sequence by its object id.

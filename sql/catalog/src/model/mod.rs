@@ -4,8 +4,12 @@
 pub(crate) mod access;
 pub(crate) mod authority;
 pub(crate) mod comment;
+pub(crate) mod composite;
+pub(crate) mod declarations;
 mod definitions;
 pub(crate) mod difference;
+pub(crate) mod document;
+pub(crate) mod extension;
 pub(crate) mod guards;
 pub(crate) mod procedure;
 pub(crate) mod property;

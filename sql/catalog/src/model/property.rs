@@ -134,8 +134,7 @@ impl Property {
     /// The property that gives a function its [result](CatalogSnapshot::function_result).
     #[must_use]
     pub fn function_result(result: FunctionResult) -> Self {
-        let json = serde_json::to_string(&result).unwrap_or_default();
-        Self::Settings([(RESULT.to_owned(), json)].into())
+        Self::with_document(RESULT, &result)
     }
 
     /// The property of a table whose rows its transaction has copied from an earlier table.
@@ -229,7 +228,7 @@ impl CatalogSnapshot {
     }
 
     /// The types, functions and other properties of all schemas. The caller records its lookup.
-    fn in_schemas(&self) -> impl Iterator<Item = &Property> {
+    pub(super) fn in_schemas(&self) -> impl Iterator<Item = &Property> {
         self.schemas.values().flat_map(|id| self.stored_properties(*id)).map(|(_, it)| it)
     }
 
@@ -347,23 +346,7 @@ impl CatalogSnapshot {
     /// The form of a function's result.
     #[must_use]
     pub fn function_result(&self, function: u64) -> FunctionResult {
-        let stored = self.definition_of(function).find_map(|(_, property)| match property {
-            Property::Settings(settings) => serde_json::from_str(settings.get(RESULT)?).ok(),
-            _ => None,
-        });
-        stored.unwrap_or_default()
-    }
-
-    /// The functions that return rows of a table.
-    #[must_use]
-    pub fn functions_returning(&self, table: u64) -> Vec<FunctionInfo> {
-        self.search(move |all| {
-            let returns = |it: &&FunctionInfo| {
-                it.returns == PgType::Record
-                    && all.function_result(it.routine.id).row_type == Some(table)
-            };
-            all.functions().filter(returns).cloned().collect()
-        })
+        self.document(&Subject::relation(function), RESULT).unwrap_or_default()
     }
 
     /// The type of this schema and name.

@@ -94,21 +94,19 @@ impl Triggers {
     /// Their key on a table, and the property to store there unless they are the default.
     #[must_use]
     pub fn property(&self, table: u64) -> (PropertyKey, Option<Property>) {
-        let json = serde_json::to_string(self).unwrap_or_default();
-        let property = Property::Settings([(TRIGGERS.to_owned(), json)].into());
-        let key = property.key(Subject { relation: table, part: TRIGGERS.to_owned() });
-        (key, (*self != Self::default()).then_some(property))
+        let property = (*self != Self::default()).then(|| Property::with_document(TRIGGERS, self));
+        (PropertyKey::document(triggers_of(table)), property)
     }
+}
+
+fn triggers_of(table: u64) -> Subject {
+    Subject { relation: table, part: TRIGGERS.to_owned() }
 }
 
 impl CatalogSnapshot {
     /// The triggers of a table.
     #[must_use]
     pub fn triggers(&self, table: u64) -> Triggers {
-        let stored = self.definition_of(table).find_map(|(_, property)| match property {
-            Property::Settings(settings) => serde_json::from_str(settings.get(TRIGGERS)?).ok(),
-            _ => None,
-        });
-        stored.unwrap_or_default()
+        self.document(&triggers_of(table), TRIGGERS).unwrap_or_default()
     }
 }

@@ -1,6 +1,7 @@
 //! The built-in scalar functions, one module for each subject.
 
 mod arrays;
+mod bits;
 mod bytea;
 mod datetime;
 mod formatting;
@@ -17,6 +18,8 @@ mod sizes;
 mod strings;
 mod system;
 
+pub use datetime::with_precision;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
@@ -25,12 +28,15 @@ use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, ScalarUDF};
 use meridian_sql_types::PgType;
 
+use crate::extensions;
 use crate::udf::{Udf, bound};
 
 static ALL: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     let themes = [
         arrays::functions(),
+        bits::functions(),
         bytea::functions(),
+        extensions::immutable_functions(),
         jsonb::functions(),
         formatting::functions(),
         datetime::functions(),
@@ -98,9 +104,9 @@ static FOREIGN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Whether a statement may not call a function, though it is there.
+/// Whether a function is not in `pg_catalog`, though it is there.
 pub fn is_foreign(name: &str) -> bool {
-    FOREIGN.contains(name)
+    FOREIGN.contains(name) || extensions::with_function(name).is_some() && !is_postgresqls(name)
 }
 
 /// The names of PostgreSQL 15's functions, but for what its operators and types are made of.

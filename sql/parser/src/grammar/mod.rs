@@ -12,6 +12,7 @@
 pub(crate) mod column_definitions;
 pub(crate) mod conflict_target;
 pub mod frame_exclusion;
+pub mod like_clause;
 pub mod lock_clause;
 mod operands;
 pub mod overriding;
@@ -30,7 +31,7 @@ use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
-use meridian_sql_types::SqlError;
+use meridian_sql_types::{PgType, SqlError};
 
 use self::operands::{begins_query, in_list, padded_string, precise_interval};
 pub(crate) use self::operands::{cast_frame_offsets, is_printable};
@@ -117,6 +118,42 @@ pub(crate) fn plain_table(tokens: &mut Vec<TokenWithSpan>) {
             before = Some(token);
         }
         at += 1;
+    }
+}
+
+/// In a definition, has the type `text ARRAY` say `text[]`.
+pub(crate) fn bracket_arrays(tokens: &mut Vec<TokenWithSpan>) {
+    let solid: Vec<_> =
+        (0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))).collect();
+    if !solid
+        .first()
+        .is_some_and(|at| ["create", "alter"].iter().any(|it| overriding::is(&tokens[*at], it)))
+    {
+        return;
+    }
+    for (place, &at) in solid.iter().enumerate().skip(1).rev() {
+        let next = solid.get(place + 1).map(|at| &tokens[*at].token);
+        if !overriding::is(&tokens[at], "array")
+            || matches!(next, Some(Token::LBracket | Token::LParen))
+        {
+            continue;
+        }
+        let ends_type = match &tokens[solid[place - 1]].token {
+            Token::Word(word) => {
+                matches!(
+                    word.keyword,
+                    Keyword::NoKeyword | Keyword::VARYING | Keyword::PRECISION | Keyword::ZONE
+                ) || PgType::from_text(&word.value).is_ok()
+            }
+            other => *other == Token::RParen,
+        };
+        if ends_type {
+            let span = tokens[at].span;
+            drop(tokens.splice(
+                at..=at,
+                [Token::LBracket, Token::RBracket].map(|it| TokenWithSpan::new(it, span)),
+            ));
+        }
     }
 }
 
@@ -348,6 +385,13 @@ fn create(parser: &mut Parser) -> Result<Statement, ParserError> {
     let Statement::CreateTable(create) = &mut statement else {
         return Ok(statement);
     };
+    // No table has object ids.
+    if parser.parse_keyword(Keyword::WITHOUT) {
+        if !next_is(parser, "oids") {
+            return parser.expected("OIDS", parser.peek_token());
+        }
+        parser.advance_token();
+    }
     if !next_is(parser, "interleave") {
         return Ok(statement);
     }
@@ -518,7 +562,11 @@ impl Dialect for Grammar {
         &self,
         parser: &mut Parser,
     ) -> Result<Option<Result<Option<ColumnOption>, ParserError>>, ParserError> {
-        Ok(identity(parser)?.map(|option| Ok(Some(option))))
+        let option = match identity(parser)? {
+            None => like_clause::option(parser)?,
+            found => found,
+        };
+        Ok(option.map(|option| Ok(Some(option))))
     }
 
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
@@ -595,7 +643,6 @@ impl Dialect for Grammar {
         supports_notnull_operator
         supports_interval_options
         supports_insert_table_alias
-        supports_create_table_like_parenthesized
         supports_select_wildcard_with_alias
         supports_comma_separated_trim
         supports_xml_expressions

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use datafusion::sql::sqlparser::ast::{DataType, Ident, ObjectName};
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::Kind;
-use super::control::words;
+use super::control::{expect, words};
 use super::definition::{Definition, text};
-use super::object::{ObjectStatement, unsupported};
-use super::routine::{self, NewFunction};
+use super::extension::{self, DropExtensions, NewExtension};
+use super::object::{ObjectKind, ObjectStatement, object_name, unsupported};
+use super::routine::{self, DropRoutines, NewFunction};
 use super::trigger::{self, NewTrigger, TriggerName};
+use super::types::{self, DomainChange};
 use crate::identifier::fold;
 
 /// One of these statements.
@@ -31,6 +34,33 @@ pub enum Command {
     RenameTrigger(TriggerName, String),
     /// DROP TRIGGER, and whether it has IF EXISTS.
     DropTrigger(TriggerName, bool),
+    /// CREATE TYPE of a composite type, with its attributes.
+    CreateComposite(ObjectName, Vec<(Ident, DataType)>),
+    /// ALTER DOMAIN, unless it changes the name or the owner.
+    AlterDomain(ObjectName, DomainChange),
+    /// ALTER TABLE ... ALTER CONSTRAINT: the table, the constraint, and whether that is initially
+    /// deferred if it is deferrable.
+    AlterConstraint(ObjectName, String, Option<bool>),
+    /// CREATE EXTENSION.
+    CreateExtension(NewExtension),
+    /// DROP EXTENSION.
+    DropExtensions(DropExtensions),
+    /// DROP FUNCTION or PROCEDURE that gives the types of some parameters.
+    DropRoutines(DropRoutines),
+    /// COMMENT ON; `None` removes the comment.
+    Comment(CommentTarget, Option<String>),
+}
+
+/// What a [`Command::Comment`] is on.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum CommentTarget {
+    /// A routine, a type or a domain.
+    Object(ObjectKind, ObjectName),
+    /// A trigger.
+    Trigger(TriggerName),
+    /// An extension.
+    Extension(String),
 }
 
 /// A statement as a released [`Kind`], and the command that it is if that cannot express it.
@@ -48,6 +78,14 @@ impl Command {
             Self::CreateTrigger(_) => "CREATE TRIGGER",
             Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
+            Self::CreateComposite(..) => "CREATE TYPE",
+            Self::AlterDomain(..) => "ALTER DOMAIN",
+            Self::AlterConstraint(..) => "ALTER TABLE",
+            Self::CreateExtension(_) => "CREATE EXTENSION",
+            Self::DropExtensions(_) => "DROP EXTENSION",
+            Self::DropRoutines(own) if own.are_procedures => "DROP PROCEDURE",
+            Self::DropRoutines(_) => "DROP FUNCTION",
+            Self::Comment(..) => "COMMENT",
         }
     }
 
@@ -78,6 +116,74 @@ pub(crate) fn parse(parser: &mut Parser<'_>) -> Result<Option<Parsed>, ParserErr
         trigger::alter(parser)?
     } else if words(parser, &["drop", "trigger"]) {
         trigger::drop(parser)?
+    } else if words(parser, &["create", "extension"]) {
+        extension::create(parser)?
+    } else if words(parser, &["drop", "extension"]) {
+        extension::drop(parser)?
+    } else if let Some(target) = comment_target(parser)? {
+        expect(parser, "is")?;
+        let text = (!words(parser, &["null"])).then(|| text(parser, "a text or NULL"));
+        Command::Comment(target, text.transpose()?).parsed()
+    } else if let Some(table) = altered_table(parser)? {
+        alter_constraint(parser, table)?
+    } else {
+        return types::parse(parser);
+    }))
+}
+
+/// Reads the first words of a statement and a name, if `follows` accepts what comes next. Otherwise
+/// it consumes no tokens.
+pub(super) fn opening(
+    parser: &mut Parser<'_>,
+    first: &[&str],
+    follows: impl Fn(&mut Parser<'_>) -> bool,
+) -> Result<Option<ObjectName>, ParserError> {
+    parser.maybe_parse(|parser| {
+        let name = words(parser, first).then(|| parser.parse_object_name(false)).transpose()?;
+        name.filter(|_| follows(parser)).ok_or_else(|| ParserError::ParserError(String::new()))
+    })
+}
+
+/// `ALTER TABLE [ONLY] t ALTER CONSTRAINT`
+fn altered_table(parser: &mut Parser<'_>) -> Result<Option<ObjectName>, ParserError> {
+    let follows = |parser: &mut Parser<'_>| words(parser, &["alter", "constraint"]);
+    match opening(parser, &["alter", "table", "only"], follows)? {
+        None => opening(parser, &["alter", "table"], follows),
+        found => Ok(found),
+    }
+}
+
+/// `name [[NOT] DEFERRABLE] [INITIALLY {DEFERRED | IMMEDIATE}]`
+fn alter_constraint(parser: &mut Parser<'_>, table: ObjectName) -> Result<Parsed, ParserError> {
+    let (name, mut deferrable, mut deferred) = (fold(&parser.parse_identifier()?), None, false);
+    loop {
+        if words(parser, &["deferrable"]) {
+            deferrable = Some(true);
+        } else if words(parser, &["not", "deferrable"]) {
+            deferrable = Some(false);
+        } else if words(parser, &["initially", "deferred"]) {
+            deferred = true;
+        } else if !words(parser, &["initially", "immediate"]) {
+            break;
+        }
+    }
+    if deferred && deferrable == Some(false) {
+        return parser.expected_ref("DEFERRABLE", parser.peek_token_ref());
+    }
+    let deferral = (deferred || deferrable == Some(true)).then_some(deferred);
+    Ok(Command::AlterConstraint(table, name, deferral).parsed())
+}
+
+/// `COMMENT ON` and its object, if that is one which [`Definition::Comment`] cannot name.
+fn comment_target(parser: &mut Parser<'_>) -> Result<Option<CommentTarget>, ParserError> {
+    use ObjectKind::{Domain, Function, Procedure, Routine, Type};
+    let mut kinds = [Function, Procedure, Routine, Type, Domain].into_iter();
+    Ok(Some(if let Some(kind) = kinds.find(|it| words(parser, &["comment", "on", it.name()])) {
+        CommentTarget::Object(kind, object_name(parser)?)
+    } else if words(parser, &["comment", "on", "trigger"]) {
+        CommentTarget::Trigger(trigger::name_on_table(parser)?)
+    } else if words(parser, &["comment", "on", "extension"]) {
+        CommentTarget::Extension(fold(&parser.parse_identifier()?))
     } else {
         return Ok(None);
     }))

@@ -65,6 +65,15 @@ pub fn words(parser: &mut Parser<'_>, words: &[&str]) -> bool {
     matches
 }
 
+/// Whether the next word is this one, which is left.
+pub(crate) fn is_next(parser: &mut Parser<'_>, word: &str) -> bool {
+    let found = words(parser, &[word]);
+    if found {
+        parser.prev_token();
+    }
+    found
+}
+
 pub(crate) fn expect(parser: &mut Parser<'_>, word: &str) -> Result<(), ParserError> {
     if words(parser, &[word]) {
         return Ok(());

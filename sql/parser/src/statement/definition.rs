@@ -380,6 +380,9 @@ fn mode(parser: &mut Parser<'_>) -> Option<Mode> {
 /// `[mode] [name] type [DEFAULT expression]`, where the mode may also follow the name.
 pub(super) fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
     let mut given = mode(parser);
+    if super::control::is_next(parser, "variadic") {
+        return parser.expected_ref("a parameter that is not VARIADIC", parser.peek_token_ref());
+    }
     let unnamed = parser.maybe_parse(|parser| {
         let data_type = parser.parse_data_type()?;
         let ends =

@@ -6,11 +6,13 @@ pub mod control;
 pub mod copy;
 pub mod cursor;
 pub mod definition;
+pub mod extension;
 pub mod object;
 pub mod privileges;
 pub mod role;
 pub mod routine;
 pub mod trigger;
+pub mod types;
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::control::{expect, words};
-use super::definition::text;
+use super::definition::{NewArgument, text};
 use super::privileges::{self, Privileges};
 use super::role::{self, Membership, RoleOptions};
 use super::routine::NewFunction;
@@ -253,14 +253,21 @@ pub(super) fn unsupported(parser: &mut Parser<'_>, feature: &str) -> ObjectState
     ObjectStatement::Unsupported(feature.to_owned())
 }
 
-/// A name, and the argument types that may follow that of a routine. Routines are not overloaded.
-pub(super) fn object_name(parser: &mut Parser<'_>) -> Result<ObjectName, ParserError> {
+/// A name, and the parameters that may follow that of a routine.
+pub(super) fn signature(
+    parser: &mut Parser<'_>,
+) -> Result<(ObjectName, Option<Vec<NewArgument>>), ParserError> {
     let name = parser.parse_object_name(false)?;
-    if parser.consume_token(&Token::LParen) {
-        parser.parse_comma_separated0(super::definition::argument, Token::RParen)?;
-        parser.expect_token(&Token::RParen)?;
+    if !parser.consume_token(&Token::LParen) {
+        return Ok((name, None));
     }
-    Ok(name)
+    let parameters = parser.parse_comma_separated0(super::definition::argument, Token::RParen)?;
+    parser.expect_token(&Token::RParen).map(|_| (name, Some(parameters)))
+}
+
+/// The same without the parameters. Routines are not overloaded.
+pub(super) fn object_name(parser: &mut Parser<'_>) -> Result<ObjectName, ParserError> {
+    signature(parser).map(|(name, _)| name)
 }
 
 /// The statement, if it is one of these.
@@ -461,7 +468,7 @@ fn sets_identity(parser: &Parser<'_>) -> bool {
 fn create_type(parser: &mut Parser<'_>) -> Result<ObjectStatement, ParserError> {
     let name = parser.parse_object_name(false)?;
     if !words(parser, &["as", "enum"]) {
-        return Ok(unsupported(parser, "CREATE TYPE other than AS ENUM"));
+        return Ok(unsupported(parser, "a range type or a base type"));
     }
     parser.expect_token(&Token::LParen)?;
     let labels = parser.parse_comma_separated0(|parser| text(parser, "a label"), Token::RParen)?;
@@ -485,6 +492,8 @@ fn create_domain(parser: &mut Parser<'_>) -> Result<ObjectStatement, ParserError
             new.default = Some(Box::new(
                 parser.parse_subexpr(PostgreSqlDialect {}.prec_value(Precedence::Eq))?,
             ));
+        } else if words(parser, &["collate"]) {
+            return Ok(unsupported(parser, "COLLATE"));
         } else if words(parser, &["not", "null"]) {
             new.not_null = true;
         } else if !words(parser, &["null"]) {

@@ -1,4 +1,4 @@
-//! CREATE FUNCTION.
+//! CREATE FUNCTION and DROP FUNCTION.
 
 use datafusion::sql::sqlparser::ast::{DataType, ObjectName};
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -125,4 +125,45 @@ fn type_of_outputs(arguments: &[NewArgument]) -> Option<DataType> {
     let mut outputs = arguments.iter().filter(|it| it.mode != Mode::In);
     let first = outputs.next()?.data_type.clone();
     Some(if outputs.next().is_some() { build::data_type(PgType::Record) } else { first })
+}
+
+/// DROP FUNCTION or DROP PROCEDURE.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DropRoutines {
+    /// Whether it is the latter.
+    pub are_procedures: bool,
+    /// The names, each with its parameters if they are given.
+    pub routines: Vec<(ObjectName, Option<Vec<NewArgument>>)>,
+    /// IF EXISTS.
+    pub if_exists: bool,
+    /// CASCADE.
+    pub cascade: bool,
+}
+
+/// The command for a DROP that lists parameters, which a released statement has no place for. It
+/// consumes no tokens.
+pub(crate) fn peek_drop(parser: &mut Parser<'_>) -> Option<Command> {
+    let keyword = |token| if let Token::Word(word) = token { Some(word.keyword) } else { None };
+    let are_procedures = match parser.peek_tokens().map(keyword) {
+        [Some(Keyword::DROP), Some(Keyword::PROCEDURE)] => true,
+        [Some(Keyword::DROP), Some(Keyword::FUNCTION)] => false,
+        _ => return None,
+    };
+    let mut found = None;
+    let _: Result<(), _> = parser.try_parse(|parser| {
+        (0..2).for_each(|_| parser.advance_token());
+        let if_exists = words(parser, &["if", "exists"]);
+        let routines = parser.parse_comma_separated(super::object::signature)?;
+        found = Some(DropRoutines {
+            are_procedures,
+            routines,
+            if_exists,
+            cascade: words(parser, &["cascade"]),
+        });
+        Err(ParserError::ParserError(String::new()))
+    });
+    found
+        .filter(|it| it.routines.iter().any(|(_, given)| given.is_some()))
+        .map(Command::DropRoutines)
 }

@@ -161,7 +161,7 @@ fn argument(parser: &mut Parser<'_>) -> Result<String, ParserError> {
     }
 }
 
-fn name_on_table(parser: &mut Parser<'_>) -> Result<TriggerName, ParserError> {
+pub(super) fn name_on_table(parser: &mut Parser<'_>) -> Result<TriggerName, ParserError> {
     let trigger = fold(&parser.parse_identifier()?);
     expect(parser, "on")?;
     Ok(TriggerName { trigger, table: parser.parse_object_name(false)? })

@@ -146,7 +146,7 @@ pub(super) fn key_column(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Optio
     }
     let column = expr.downcast_ref::<Column>()?;
     let field = schema.fields().get(column.index())?;
-    let differs =
-        field.data_type().is_floating() || matches!(field.data_type(), DataType::Interval(_));
-    (!differs).then_some(column.index())
+    meridian_sql_types::order::key_type(field.data_type(), false)
+        .is_none()
+        .then_some(column.index())
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use datafusion::arrow::compute::SortOptions;
-use datafusion::arrow::datatypes::{DataType, SchemaRef};
+use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -37,6 +37,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{self, whole_table};
+use meridian_sql_types::PgType;
 use meridian_storage::{KeyRange, Order, TabletId};
 use meridian_truetime::{Timestamp, mutants};
 use meridian_txn::{
@@ -341,7 +342,7 @@ fn ordering(scan: &Scan, path: Option<&Path>) -> Vec<PhysicalSortExpr> {
             }
             break;
         };
-        if matches!(column.pg_type.arrow_type(), DataType::Interval(_)) {
+        if matches!(column.pg_type, PgType::Interval | PgType::UnboundedNumeric) {
             break;
         }
         let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(&column.name, place));

@@ -25,7 +25,10 @@ use datafusion::logical_expr::utils::{split_binary, split_conjunction};
 use datafusion::logical_expr::{Between, BinaryExpr, Expr, Operator};
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{self, KeyParts, whole_table};
+use meridian_sql_types::PgType;
 use meridian_storage::{KeyRange, Order, prefix_end};
+
+use crate::plan::analyze::comparison::is_key;
 
 /// More ranges than this are read as one.
 pub(crate) const MAX_RANGES: usize = 4_096;
@@ -196,7 +199,7 @@ impl Search<'_> {
                 }
             }
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
-                let (column, op, value) = match (left.as_ref(), right.as_ref()) {
+                let (column, op, value) = match (self.bare(left), self.bare(right)) {
                     (Expr::Column(column), Expr::Literal(value, _)) => (column, *op, value),
                     (Expr::Literal(value, _), Expr::Column(column)) => (column, op.swap()?, value),
                     _ => return None,
@@ -205,7 +208,7 @@ impl Search<'_> {
                 Some((position, self.comparison(position, op, value)?))
             }
             Expr::InList(InList { expr, list, negated: false }) => {
-                let Expr::Column(column) = expr.as_ref() else {
+                let Expr::Column(column) = self.bare(expr) else {
                     return None;
                 };
                 let position = key_column(self.table, &column.name)?;
@@ -261,6 +264,19 @@ impl Search<'_> {
             },
             _ => None,
         }
+    }
+
+    /// A `numeric` column is compared without its scale, and has none in a key either.
+    fn bare<'e>(&self, operand: &'e Expr) -> &'e Expr {
+        if let Expr::ScalarFunction(call) = operand
+            && is_key(operand)
+            && let [inner @ Expr::Column(column)] = call.args.as_slice()
+            && let Some(position) = self.table.position(&column.name)
+            && self.table.columns[position].pg_type == PgType::UnboundedNumeric
+        {
+            return inner;
+        }
+        operand
     }
 
     fn comparison(&self, place: usize, op: Operator, value: &ScalarValue) -> Option<Domain> {

@@ -19,7 +19,7 @@ use meridian_sql_functions::arithmetic::numeric::{self, Operation};
 use meridian_sql_parser::limits::shallow;
 use meridian_sql_types::error::external;
 use meridian_sql_types::order::{self, holds_jsonb};
-use meridian_sql_types::{EnumType, PgType};
+use meridian_sql_types::{EnumType, PgType, UNCONSTRAINED};
 
 use super::cast::{self, Formats};
 use super::common_type::{known, unify};
@@ -201,6 +201,25 @@ pub(super) fn to_key(expr: &mut Expr, schema: &DFSchema) {
     }
 }
 
+/// `column = value` for a column of this type. Returns `None` if the column cannot hold the value.
+pub(crate) fn equal_to(column: Expr, of: &DataType, value: &ScalarValue) -> Option<Expr> {
+    let key = |value: &ScalarValue| {
+        ScalarValue::try_from_array(&order::keys(&value.to_array().ok()?, false).ok()?, 0).ok()
+    };
+    let mut value = value.clone();
+    if value.data_type() != *of {
+        let own = value.data_type();
+        let given = if own == UNCONSTRAINED { key(&value)? } else { value };
+        let is_exact = |it: &ScalarValue| it.cast_to(&own).is_ok_and(|back| back == given);
+        value = given.cast_to(of).ok().filter(is_exact)?;
+    }
+    // Arrow compares a float with a constant correctly.
+    Some(match order::key_type(of, false).filter(|_| !of.is_floating()) {
+        Some(_) => call(Kind::Key, false, vec![column]).eq(lit(key(&value)?)),
+        None => column.eq(lit(value)),
+    })
+}
+
 /// The same where order matters. Enum values are equal if their labels are, but sort by position.
 pub(super) fn to_order_key(expr: &mut Expr, schema: &DFSchema) {
     let named = if let Expr::Alias(alias) = expr { alias.expr.as_mut() } else { &mut *expr };
@@ -236,7 +255,7 @@ pub(super) fn to_sort_keys(order: &mut [SortExpr], schema: &DFSchema) {
 }
 
 /// Whether an expression is a key already, as in the plan of a view.
-pub(super) fn is_key(expr: &Expr) -> bool {
+pub(crate) fn is_key(expr: &Expr) -> bool {
     match expr {
         Expr::Alias(alias) => is_key(&alias.expr),
         Expr::ScalarFunction(call) => {

@@ -3,7 +3,7 @@
 
 pub(crate) mod cast;
 pub(crate) mod common_type;
-pub(super) mod comparison;
+pub(crate) mod comparison;
 mod grouping;
 pub(super) mod guards;
 pub(crate) mod literals;

@@ -334,26 +334,31 @@ impl Unnesting<'_> {
     fn outer(&mut self, mut join: Join) -> Result<LogicalPlan> {
         let columns = join.schema.columns();
         let conditions = join.filter.take().map(split_conjunction_owned).unwrap_or_default();
-        let mut conjuncts = Vec::new();
-        for condition in conditions {
-            if !contains_subquery(&condition) {
-                conjuncts.push(condition);
-                continue;
+        let mut on_its_side = |part: Expr| {
+            if !contains_subquery(&part) {
+                return Ok(Transformed::new(part, false, TreeNodeRecursion::Jump));
             }
-            let named = named_columns(&condition)?;
+            let named = named_columns(&part)?;
             let has_all =
                 |side: &LogicalPlan| named.iter().all(|column| side.schema().has_column(column));
             let side = if has_all(&join.left) {
                 &mut join.left
             } else if has_all(&join.right) {
                 &mut join.right
+            } else if matches!(part, Expr::BinaryExpr(_) | Expr::Cast(_) | Expr::Not(_)) {
+                // These do not guard their operands, unlike CASE.
+                return Ok(Transformed::no(part));
             } else {
                 return unsupported("a subquery that refers to both sides of an outer join");
             };
             let mut input = side.as_ref().clone();
-            conjuncts.push(self.expression(condition, &mut input)?);
+            let answered = self.expression(part, &mut input)?;
             *side = Arc::new(input);
-        }
+            Ok(Transformed::new(answered, true, TreeNodeRecursion::Jump))
+        };
+        let conjuncts =
+            conditions.into_iter().map(|it| Ok(it.rewrite_down(&mut on_its_side)?.data));
+        let conjuncts = conjuncts.collect::<Result<Vec<_>>>()?;
         let joined = Join::try_new(
             join.left,
             join.right,

@@ -48,6 +48,8 @@ impl<'r> Run<'r> {
                 SqlState::DUPLICATE_CURSOR,
                 format!("cursor \"{name}\" already in use"),
             )),
+            // It would have to take a name.
+            Err(_) => self.program.variables[cursor].require_writable(),
             _ => Ok(()),
         }
     }

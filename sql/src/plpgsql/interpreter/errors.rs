@@ -86,7 +86,9 @@ impl<'r> Run<'r> {
         condition: &'r Expression,
         message: Option<&'r Expression>,
     ) -> Result<(), SqlError> {
-        if self.holds(executor, condition).await? {
+        if !executor.context().settings().is_on("plpgsql.check_asserts")
+            || self.holds(executor, condition).await?
+        {
             return Ok(());
         }
         let message = match message {

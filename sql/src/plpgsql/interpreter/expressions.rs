@@ -12,7 +12,7 @@ use crate::plan::cache::CacheKey;
 use crate::plan::scalar::{Evaluator, Scalar, ScalarSyntax};
 use crate::plan::{Parameters, fields_of};
 use crate::plpgsql::Executor;
-use crate::plpgsql::program::{Calculation, Expression};
+use crate::plpgsql::program::{Calculation, Expression, Part};
 
 impl<'r> Run<'r> {
     /// The value of an expression, with the type that it has by itself.
@@ -101,6 +101,10 @@ impl<'r> Run<'r> {
         executor: &mut dyn Executor,
         of: &'r Expression,
     ) -> Result<Option<String>, SqlError> {
+        if let Some(values) = self.part_of_array(of, Part::Values)? {
+            let parts = self.part_of_array(of, Part::Bounds)?.into_iter().chain([values]);
+            return parts.map(|it| it.text(&executor.context().format())).collect();
+        }
         let mut value = self.evaluate(executor, of).await?;
         if value.pg_type.is_oid() {
             value = Typed::new(PgType::Text, self.convert(executor, &value, PgType::Text)?);

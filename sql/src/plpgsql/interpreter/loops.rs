@@ -7,7 +7,7 @@ use super::sql::Rows;
 use super::variables::{Typed, Value};
 use super::{Next, Run};
 use crate::plpgsql::Executor;
-use crate::plpgsql::program::{Expression, Over, Step, Target};
+use crate::plpgsql::program::{Expression, Over, Part, Step, Target};
 
 /// What a running loop still has to go over.
 enum Remaining<'r> {
@@ -97,7 +97,10 @@ impl<'r> Run<'r> {
                 });
             }
             Over::Array(target, array) => {
-                let array = self.evaluate(executor, array).await?;
+                let array = match self.part_of_array(array, Part::Values)? {
+                    Some(values) => values,
+                    None => self.evaluate(executor, array).await?,
+                };
                 return Ok(Remaining::Elements(target, elements(&array)?.into_iter()));
             }
             Over::Query(targets, query) => (targets.as_slice(), self.start(executor, query).await?),

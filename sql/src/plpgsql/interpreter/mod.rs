@@ -25,7 +25,9 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use self::variables::{Typed, Value};
 use super::Executor;
 use super::budget::Budget;
-use super::program::{Action, Block, Branches, FOUND, Part, Program, Step, Target, Use, What};
+use super::program::{
+    Action, Block, Branches, FOUND, Kind, Part, Program, Step, Target, Use, What,
+};
 
 /// After this many steps other tasks get a turn.
 const TURN: u64 = 64;
@@ -64,7 +66,14 @@ impl<'r> Run<'r> {
     /// Starts with the values of all parameters.
     pub(super) fn new(program: &'r Program, arguments: Vec<ScalarValue>) -> Result<Self, SqlError> {
         let mut values = vec![Value::One(false.into())];
-        values.extend(arguments.into_iter().map(Value::One));
+        for (variable, value) in program.variables[1..].iter().zip(arguments) {
+            values.push(match variable.kind {
+                Kind::Row(_) => {
+                    Typed::new(PgType::Record, value).fields()?.map_or(Value::NoRow, Value::Row)
+                }
+                _ => Value::One(value),
+            });
+        }
         for variable in &program.variables[values.len()..] {
             values.push(Value::initial(&variable.kind)?);
         }
@@ -118,6 +127,13 @@ impl<'r> Run<'r> {
     /// Runs all steps, and returns whether they have ended with RETURN.
     async fn body(&mut self, executor: &mut dyn Executor) -> Result<bool, SqlError> {
         let _running = executor.context().enter_routine()?;
+        for &input in &self.program.domain_inputs {
+            self.check_domain(
+                executor,
+                self.program.variables[input].domain,
+                &self.whole(input)?.value,
+            )?;
+        }
         match self.steps(executor, &self.program.steps).await? {
             Next::End(_) | Next::Round(_) => Err(SqlError::syntax(
                 "EXIT or CONTINUE can't be used outside a loop, unless it has a label",
@@ -244,10 +260,7 @@ impl<'r> Run<'r> {
     ) -> BoxFuture<'a, Result<(), SqlError>> {
         let done = |result| Box::pin(std::future::ready(result));
         match action {
-            Action::Declare(variable, None) => done(
-                Value::initial(&self.program.variables[*variable].kind)
-                    .map(|it| self.values[*variable] = it),
-            ),
+            Action::Declare(variable, None) => done(self.reset(executor, *variable)),
             Action::Declare(variable, Some(value)) => Box::pin(async move {
                 self.assign(executor, &Target { variable: *variable, field: None }, value).await
             }),

@@ -101,6 +101,9 @@ impl<'r> Run<'r> {
     }
 
     fn push(&mut self, executor: &dyn Executor, row: Vec<ScalarValue>) -> Result<(), SqlError> {
+        for (domain, value) in self.program.result_domains.iter().zip(&row) {
+            self.check_domain(executor, *domain, value)?;
+        }
         self.results.as_mut().map_or(Ok(()), |results| results.push(executor, row))
     }
 

@@ -7,6 +7,8 @@ use datafusion::arrow::array::{Array, ArrayRef, ListArray, StructArray};
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::ScalarValue;
+use meridian_sql_catalog::relation_oid;
+use meridian_sql_functions::with_precision;
 use meridian_sql_types::assign::{assign, check};
 use meridian_sql_types::text::format_scalar;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
@@ -14,11 +16,11 @@ use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
 use super::Run;
 use crate::error_mapping::sql_error;
 use crate::expr::{column_of, value_at};
-use crate::plan::Parameters;
 use crate::plan::object_names::for_assignment;
+use crate::plan::{Parameters, domains};
 use crate::plpgsql::Executor;
 use crate::plpgsql::budget::Budget;
-use crate::plpgsql::program::{Expression, Kind, Part, Target, Use, Variable};
+use crate::plpgsql::program::{Calculation, Expression, Kind, Part, Target, Use, Variable};
 
 /// The most elements that assignments can give an array.
 const MAX_ELEMENTS: usize = 1 << 22;
@@ -186,25 +188,32 @@ impl<'r> Run<'r> {
                 }
                 _ => self.element(*variable, pg_type, None)?,
             },
+            (Value::Elements(first, _), Part::Shift) => {
+                Typed::new(PgType::Int4, first.saturating_sub(1).into())
+            }
+            (_, Part::Shift) => Typed::new(PgType::Int4, 0.into()),
+            (Value::Elements(first, values), Part::Bounds) if *first != 1 => {
+                let last = i64::from(*first) + i64::try_from(values.len()).unwrap_or_default() - 1;
+                Typed::new(PgType::Text, format!("[{first}:{last}]=").into())
+            }
+            (_, Part::Bounds) => Typed::new(PgType::Text, "".into()),
             (Value::Row(fields), Part::Field(name)) => field(fields, name)?,
             (_, Part::Field(name)) => field(&own.null_fields()?, name)?,
-            (Value::One(value), Part::All) => Typed::new(pg_type, value.clone()),
-            (Value::Elements(1, values), Part::All) => {
+            (Value::One(value), _) => Typed::new(pg_type, value.clone()),
+            (Value::Elements(1, values), _) | (Value::Elements(_, values), Part::Values) => {
                 let items = column_of(values.clone().into(), &pg_type.base().plain().arrow_type());
                 Typed::new(pg_type, list(items.map_err(|error| sql_error(&error))?))
             }
-            (Value::Elements(first, _), Part::All) => {
+            (Value::Elements(first, _), _) => {
                 return Err(SqlError::unsupported(
                     "an array whose first subscript is not 1 is not supported as a value",
                 )
                 .detail(format!("The first subscript of \"{}\" is {first}.", own.name)));
             }
-            (Value::Row(fields), Part::All) => {
+            (Value::Row(fields), _) => {
                 self.require_current_rules().and_then(|()| Typed::of_row(fields))?
             }
-            (Value::NoRow, Part::All) => {
-                self.require_current_rules().and_then(|()| own.null_row())?
-            }
+            (Value::NoRow, _) => self.require_current_rules().and_then(|()| own.null_row())?,
         };
         Ok(typed.into_parameter())
     }
@@ -305,7 +314,7 @@ impl<'r> Run<'r> {
             .await?;
         let (plain, declared) = (array.base().plain(), own.element.unwrap_or(array.base().plain()));
         let value = Typed::new(declared, self.evaluate_as(executor, value, declared).await?);
-        let value = self.convert(executor, &value, plain)?;
+        let value = self.rounded(own, self.convert(executor, &value, plain)?, plain)?;
         self.admit(&value)?;
         if let Value::One(whole) = &self.values[variable] {
             self.values[variable] =
@@ -333,7 +342,68 @@ impl<'r> Run<'r> {
         (0..before).for_each(|_| values.push_front(none.clone()));
         values.resize(length, none);
         (*first, values[offset]) = ((*first).min(index), value);
+        if own.domain.is_some() {
+            let whole = self.read(&Use { variable, part: Part::Values })?;
+            self.check_domain(executor, own.domain, &whole.value)?;
+        }
         Ok(())
+    }
+
+    /// A value with the precision that a variable has for its seconds.
+    fn rounded(
+        &self,
+        of: &Variable,
+        value: ScalarValue,
+        pg_type: PgType,
+    ) -> Result<ScalarValue, SqlError> {
+        match of.precision.filter(|_| !self.replays_release()) {
+            Some(digits) => with_precision(&value, pg_type, digits),
+            None => Ok(value),
+        }
+    }
+
+    /// Checks a value against the domain with this id, if there is one.
+    pub(super) fn check_domain(
+        &self,
+        executor: &dyn Executor,
+        domain: Option<u64>,
+        value: &ScalarValue,
+    ) -> Result<(), SqlError> {
+        match domain.filter(|_| !self.replays_release()) {
+            Some(id) => domains::check(&executor.context().scope(), relation_oid(id), value),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes a variable NULL, as a declaration without a value does.
+    pub(super) fn reset(
+        &mut self,
+        executor: &dyn Executor,
+        variable: usize,
+    ) -> Result<(), SqlError> {
+        let own = &self.program.variables[variable];
+        let initial = Value::initial(&own.kind)?;
+        if let Value::One(null) = &initial {
+            self.check_domain(executor, own.domain, null)?;
+        }
+        self.values[variable] = initial;
+        Ok(())
+    }
+
+    /// The given part of an array variable, if an expression is nothing but such a variable.
+    pub(super) fn part_of_array(
+        &self,
+        of: &Expression,
+        part: Part,
+    ) -> Result<Option<Typed>, SqlError> {
+        match (&of.of, of.uses.as_slice()) {
+            (Calculation::Variable, &[Use { variable, part: Part::All }])
+                if matches!(self.values[variable], Value::Elements(..)) =>
+            {
+                self.read(&Use { variable, part }).map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     fn admit(&self, value: &ScalarValue) -> Result<(), SqlError> {
@@ -363,6 +433,8 @@ impl<'r> Run<'r> {
                 } else {
                     self.convert(executor, &given, *pg_type)?
                 };
+                let value = self.rounded(own, value, *pg_type)?;
+                self.check_domain(executor, own.domain, &value)?;
                 match own.element {
                     Some(element) => {
                         self.with_element_type(executor, Typed::new(*pg_type, value), element)?

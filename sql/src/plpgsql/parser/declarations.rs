@@ -3,6 +3,7 @@
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_sql_catalog::ColumnInfo;
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_parser::build;
 use meridian_sql_parser::parameters::position;
@@ -10,9 +11,9 @@ use meridian_sql_parser::parse::parse_part;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::{Reader, near};
-use crate::expr::result_shape::{Columns, row_type};
 use crate::plpgsql::names::find;
-use crate::plpgsql::program::{Action, Cursor, Destination, Kind, Target, Variable};
+use crate::plpgsql::program::{Action, Destination, Kind, Target, Variable};
+use crate::rewrite::dialect::without_precision;
 
 impl Reader<'_> {
     /// One declaration. An alias needs no step.
@@ -58,35 +59,28 @@ impl Reader<'_> {
             && self.takes(&Token::Mod)
         {
             if self.says(&["rowtype"]) {
-                return Ok(Variable::new(name, Kind::Row(self.columns_of(&path)?)));
+                let columns = self.relation(&path)?.1.into_iter().map(|it| (it.name, it.pg_type));
+                return Ok(Variable::new(name, Kind::Row(columns.collect())));
             }
             self.expect("type")?;
             return self.copied_type(name, &path);
         }
         self.at = start;
         let data_type = self.data_type()?;
-        let word = match &data_type {
-            ast::DataType::Custom(name, _) => split(name).map(|(_, last)| last).unwrap_or_default(),
-            _ => String::new(),
-        };
-        Ok(match (word.as_str(), self.scope.row_type(&data_type)) {
-            ("record", _) => Variable::new(name, Kind::Record),
-            ("refcursor", _) => Variable {
-                cursor: Some(Cursor::Unbound),
-                ..Variable::new(name, Kind::Of(PgType::Text))
-            },
-            (_, Some(table)) => Variable::new(name, Kind::Row(row_type(&table))),
-            _ => {
-                let element = match &data_type {
-                    ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                        PgType::from_sql(element).ok().filter(|it| *it != it.without_modifier())
-                    }
-                    _ => None,
-                };
-                let pg_type = self.scope.routine_type(&data_type)?;
-                Variable { element, ..Variable::new(name, Kind::Of(pg_type)) }
+        if matches!(&data_type, ast::DataType::Custom(name, _) if split(name).is_some_and(|it| it.1 == "record"))
+        {
+            return Ok(Variable::new(name, Kind::Record));
+        }
+        let (plain, precision) = without_precision(&data_type);
+        let element = match &plain {
+            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
+                PgType::from_sql(element).ok().filter(|it| *it != it.without_modifier())
             }
-        })
+            _ => None,
+        };
+        let declared =
+            Variable::declared(&self.scope.snapshot, name, self.scope.routine_type(&plain)?);
+        Ok(Variable { element, precision, ..declared })
     }
 
     fn data_type(&mut self) -> Result<ast::DataType, SqlError> {
@@ -114,18 +108,21 @@ impl Reader<'_> {
         Ok(path)
     }
 
-    /// The columns of a table or a view.
-    fn columns_of(&self, path: &[String]) -> Result<Columns, SqlError> {
+    /// The id and the columns of a table, a view or a composite type.
+    fn relation(&self, path: &[String]) -> Result<(u64, Vec<ColumnInfo>), SqlError> {
         let name =
             ast::ObjectName::from(path.iter().map(|it| build::quoted(it)).collect::<Vec<_>>());
-        let found = object_name_to_table_reference(name, true).ok().and_then(|name| {
-            let of_view = || {
-                let view = self.scope.view_named(&name)?;
-                Some(view.columns.iter().map(|it| (it.name.clone(), it.pg_type)).collect())
-            };
-            self.scope.table_named(&name).map(|it| row_type(&it)).or_else(of_view)
-        });
-        found.ok_or_else(|| {
+        let of_relation =
+            object_name_to_table_reference(name.clone(), true).ok().and_then(|name| {
+                let of_view = || self.scope.view_named(&name).map(|it| (it.id, it.columns.clone()));
+                let table = self.scope.table_named(&name);
+                table.map(|it| (it.id, it.columns[..it.shown()].to_vec())).or_else(of_view)
+            });
+        let of_type = || {
+            let own = self.scope.composite_type(&ast::DataType::Custom(name, Vec::new()))?;
+            Some((own.id, own.columns(&self.scope.snapshot)))
+        };
+        of_relation.or_else(of_type).ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", path.join("."));
             SqlError::new(SqlState::UNDEFINED_TABLE, message)
         })
@@ -133,29 +130,40 @@ impl Reader<'_> {
 
     /// `variable%TYPE` or `table.column%TYPE`.
     fn copied_type(&self, name: String, path: &[String]) -> Result<Variable, SqlError> {
-        let (columns, column) = match (self.find(path), path) {
+        let catalog = &self.scope.snapshot;
+        let found = match (self.find(path), path) {
             (Some(Target { variable, field }), _) => {
                 match (&self.program.variables[variable], field) {
-                    (Variable { kind, element, .. }, None) => {
-                        return Ok(Variable {
-                            element: *element,
+                    (&Variable { ref kind, element, domain, precision, .. }, None) => {
+                        Some(Variable {
+                            element,
+                            domain,
+                            precision,
                             ..Variable::new(name, kind.clone())
-                        });
+                        })
                     }
-                    (Variable { kind: Kind::Row(columns), .. }, Some(field)) => {
-                        (columns.clone(), field)
-                    }
-                    _ => (Vec::new(), path.join(".")),
+                    (Variable { kind: Kind::Row(columns), .. }, Some(field)) => columns
+                        .iter()
+                        .find(|it| it.0 == field)
+                        .map(|it| Variable::new(name, Kind::Of(it.1))),
+                    _ => None,
                 }
             }
             (None, [table @ .., column]) if !table.is_empty() => {
-                (self.columns_of(table)?, column.clone())
+                let (id, columns) = self.relation(table)?;
+                columns.iter().find(|it| it.name == *column).map(|column| Variable {
+                    domain: catalog
+                        .column_type(id, column.id)
+                        .filter(|it| it.domain().is_some())
+                        .map(|it| it.id),
+                    precision: catalog.time_precision(id, column.id),
+                    ..Variable::new(name, Kind::Of(column.pg_type))
+                })
             }
             _ => return Err(unknown(path)),
         };
-        let found = columns.into_iter().find(|(own, _)| *own == column);
-        found.map(|(_, pg_type)| Variable::new(name, Kind::Of(pg_type))).ok_or_else(|| {
-            let relation = path[..path.len() - 1].join(".");
+        found.ok_or_else(|| {
+            let (relation, column) = (path[..path.len() - 1].join("."), &path[path.len() - 1]);
             let message = format!("column \"{column}\" of relation \"{relation}\" does not exist");
             SqlError::new(SqlState::UNDEFINED_COLUMN, message)
         })
@@ -194,10 +202,15 @@ impl Reader<'_> {
     /// The same as [`Self::variable`], for one that gets a value.
     pub(super) fn target(&mut self) -> Result<Target, SqlError> {
         let target = self.variable()?;
-        let Variable { name, constant, .. } = &self.program.variables[target.variable];
-        if *constant {
-            let message = format!("variable \"{name}\" is declared CONSTANT");
-            return Err(SqlError::new(SqlState::ERROR_IN_ASSIGNMENT, message));
+        self.program.variables[target.variable].require_writable().map(|()| target)
+    }
+
+    /// The same, for one that gets a value which is no row.
+    pub(super) fn scalar_target(&mut self) -> Result<Target, SqlError> {
+        let target = self.target()?;
+        let Variable { name, kind, .. } = &self.program.variables[target.variable];
+        if target.field.is_none() && !matches!(kind, Kind::Of(_)) {
+            return Err(SqlError::syntax(format!("\"{name}\" is not a scalar variable")));
         }
         Ok(target)
     }

@@ -4,21 +4,21 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use datafusion::sql::sqlparser::tokenizer::{Span, Token, TokenWithSpan, Whitespace};
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::{parameter_count, placeholder};
 use meridian_sql_parser::parse::{expression, parse_part, parse_tokens};
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_parser::tokens::tokenize;
 use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_relations};
-use meridian_sql_parser::{Kind, Statement, build};
+use meridian_sql_parser::{Kind, Statement, build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::{Reader, is, missing, unsupported};
 use crate::bind::Unbound;
 use crate::expr::Routine;
 use crate::plpgsql::check_statement;
-use crate::plpgsql::names::Names;
+use crate::plpgsql::names::{Names, find};
 use crate::plpgsql::program::{Action, Calculation, Expression, Kept, Query, Sql, Use};
 
 impl Reader<'_> {
@@ -64,7 +64,8 @@ impl Reader<'_> {
 
     /// Any statement.
     pub(super) fn query(&mut self, tokens: &[TokenWithSpan]) -> Result<Query, SqlError> {
-        let statement = parse_tokens(self.text, tokens)?.ok_or_else(|| missing("a statement"))?;
+        let statement = parse_tokens(self.text, &self.with_bare_rows(tokens))?
+            .ok_or_else(|| missing("a statement"))?;
         check_statement(&statement, self.program.is_read_only)?;
         let ast = statement.ast().map(AsRef::as_ref);
         let is_plain = ast.and_then(Unbound::of).is_some();
@@ -82,6 +83,35 @@ impl Reader<'_> {
             }
             _ => self.refuse_variables(&statement).map(|()| Query::Utility(statement)),
         }
+    }
+
+    /// `(row).*` is `row.*` for a variable. The grammar of SQL has only the latter.
+    fn with_bare_rows(&self, tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+        let mut tokens = tokens.to_vec();
+        let solid: Vec<_> = (0..tokens.len())
+            .filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_)))
+            .collect();
+        for six in solid.windows(6) {
+            let [before, open, name, close, dot, star] =
+                [0, 1, 2, 3, 4, 5].map(|at| &tokens[six[at]].token);
+            let begins_item =
+                matches!(before, Token::Comma | Token::LParen) || is(before, "select");
+            if let (Token::LParen, Token::Word(name), Token::RParen, Token::Period, Token::Mul) =
+                (open, name, close, dot, star)
+                && begins_item
+                && find(
+                    &self.frames,
+                    &self.program.variables,
+                    &[fold(&name.to_ident(Span::empty()))],
+                )
+                .is_some()
+            {
+                [1, 3]
+                    .into_iter()
+                    .for_each(|at| tokens[six[at]].token = Token::Whitespace(Whitespace::Space));
+            }
+        }
+        tokens
     }
 
     /// PostgreSQL substitutes variables in CREATE TABLE AS, unlike in other DDL.

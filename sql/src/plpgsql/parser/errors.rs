@@ -126,7 +126,7 @@ impl Reader<'_> {
         self.expect("diagnostics")?;
         let mut items = Vec::new();
         while items.is_empty() || self.takes(&Token::Comma) {
-            let target = self.target()?;
+            let target = self.scalar_target()?;
             if !self.takes_assignment() {
                 return Err(near(self.next("=")?));
             }

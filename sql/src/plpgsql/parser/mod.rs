@@ -9,7 +9,7 @@ mod statements;
 mod tokens;
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
-use meridian_sql_catalog::{FunctionInfo, ProcedureInfo, TableInfo};
+use meridian_sql_catalog::{DeclaredType, FunctionInfo, ProcedureInfo, Signature, TableInfo};
 use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::tokens::tokenize;
 use meridian_sql_types::{PgType, SqlError, SqlState};
@@ -53,10 +53,7 @@ pub(super) fn read(
         depth: 0,
     };
     reader.declare(Variable::new(if is_sql { "" } else { "found" }, Kind::Of(PgType::Bool)));
-    for argument in routine.arguments.iter().filter(|it| !is_sql || it.mode != Mode::Out) {
-        let pg_type = scope.snapshot.current_type(argument.pg_type);
-        reader.parameters = reader.declare(Variable::new(&argument.name, Kind::Of(pg_type)));
-    }
+    reader.declare_parameters(routine, is_sql);
     if function.is_some() && scope.snapshot.function_result(routine.id).is_trigger {
         for variable in trigger_variables(table) {
             reader.declare(variable);
@@ -113,6 +110,30 @@ impl Reader<'_> {
         }
         self.program.variables.push(variable);
         place
+    }
+
+    /// Declares the parameters. In SQL, those that are only outputs are no variables.
+    fn declare_parameters(&mut self, routine: &ProcedureInfo, is_sql: bool) {
+        let catalog = &self.scope.snapshot;
+        // A DO block has no id.
+        let signature =
+            if routine.id == 0 { Signature::default() } else { catalog.signature(routine.id) };
+        for (position, argument) in routine.arguments.iter().enumerate() {
+            let declared = (catalog.current_type(argument.pg_type), signature.argument(position));
+            let variable = Variable::declared(catalog, &argument.name, declared);
+            if argument.mode != Mode::In {
+                self.program.result_domains.push(variable.domain);
+            }
+            if argument.mode != Mode::Out && variable.domain.is_some() {
+                self.program.domain_inputs.push(self.program.variables.len());
+            }
+            if !is_sql || argument.mode != Mode::Out {
+                self.parameters = self.declare(variable);
+            }
+        }
+        if !self.has_outputs {
+            self.program.result_domains.push(signature.result.and_then(DeclaredType::id));
+        }
     }
 
     /// Notes a statement that only the caller's session can run, and that Calvin cannot re-execute.

@@ -267,3 +267,24 @@ fn complement(operand: Expr) -> Expr {
     let (left, right) = (Box::new(Expr::Nested(Box::new(operand))), Box::new(ones));
     Expr::Nested(Box::new(Expr::BinaryOp { left, op: BinaryOperator::PGBitwiseXor, right }))
 }
+
+/// `'now'::text::date` is the date of the transaction that evaluates it, and so for the other times.
+pub(super) fn current_time(expr: &mut Expr) {
+    use meridian_sql_types::PgType::{self, Date, Text, Time, Timestamp, Timestamptz};
+    fn is_now(expr: &Expr) -> bool {
+        match expr {
+            Expr::Nested(inner) => is_now(inner),
+            Expr::Cast { expr, data_type, .. } if PgType::from_sql(data_type) == Ok(Text) => {
+                expr.to_string().eq_ignore_ascii_case("'now'")
+            }
+            _ => false,
+        }
+    }
+    if let Expr::Cast { expr: operand, data_type, .. } = expr
+        && is_now(operand)
+        && let Ok(Date | Time | Timestamp | Timestamptz) =
+            PgType::from_sql(&super::without_precision(data_type).0)
+    {
+        **operand = build::call("now", Vec::new());
+    }
+}

@@ -12,6 +12,7 @@ mod values;
 mod windows;
 
 pub(crate) use clauses::in_dependency_order;
+pub(crate) use modifiers::{MAX_PRECISION, with_precision, without_precision};
 pub(super) use order::{by_number, output_column};
 pub(super) use rows::name_fields;
 pub(crate) use table_functions::called_in_from;
@@ -231,7 +232,11 @@ impl VisitorMut for Expressions {
             | Expr::AllOp { compare_op: BinaryOperator::NotEq, right, .. }
                 if build::list_literal(right).is_some() => {}
             Expr::Cast { data_type: DataType::Array(_), .. } => modifiers::limit_elements(expr),
-            Expr::Cast { .. } | Expr::TypedString(_) => modifiers::round_cast(expr),
+            Expr::Cast { .. } | Expr::TypedString(_) => {
+                modifiers::cast_from_bits(expr);
+                calls::current_time(expr);
+                modifiers::round_cast(expr);
+            }
             Expr::Array(array) if !array.elem.is_empty() => typed(expr),
             Expr::InSubquery { expr: row, subquery, negated } => {
                 if let Some(found) = rows::in_subquery(row, subquery, *negated) {
@@ -381,6 +386,8 @@ fn rewrite_call(expr: &mut Expr) {
             let today = build::call("current_date", Vec::new());
             list.args.insert(0, FunctionArg::Unnamed(FunctionArgExpr::Expr(today)));
         }
+    } else if let Some(rounded) = modifiers::rounded_clock(call) {
+        *expr = rounded;
     } else if is_called(&call.name, "unnest") || has_parts_type(&call.name) {
         typed(expr);
     } else if call.over.is_some() && is_called(&call.name, "ntile") {

@@ -9,6 +9,7 @@ use super::definition::Definition;
 use super::rows::{Row, Rows, referred_index};
 use super::state::{CatalogState, Relation};
 use super::types;
+use super::viewdef::Over;
 
 /// What PostgreSQL calls the greatest length of a string without a limit, in bytes.
 const MAX_OCTETS: i32 = 1 << 30;
@@ -125,8 +126,9 @@ fn columns(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                     let generation = world.snapshot.generation(table.id, column.id);
                     let default =
                         world.column_expression(table, column).filter(|_| generation.is_none());
-                    let default =
-                        default.map(|default| world.column_expression_text(column, default));
+                    let default = default.map(|default| {
+                        world.column_expression_text(column.pg_type, default, Over::Table(table))
+                    });
                     let more = [
                         ("column_default", default.into()),
                         ("is_identity", yes_or_no(identity.is_some())),
@@ -136,13 +138,23 @@ fn columns(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                         ),
                         (
                             "generation_expression",
-                            generation.map(|text| world.default_text(text)).into(),
+                            generation
+                                .map(|text| world.deparsed(text, Over::Table(table), false))
+                                .into(),
                         ),
                         ("identity_generation", identity.into()),
                         ("is_nullable", yes_or_no(column.nullable)),
                         ("is_updatable", yes_or_no(!table.is_system())),
                     ];
                     definition.set(&mut row, more);
+                    if let Some(digits) = world
+                        .snapshot
+                        .time_precision(table.id, column.id)
+                        .filter(|_| !column.pg_type.is_array())
+                    {
+                        definition
+                            .set(&mut row, [("datetime_precision", i32::from(digits).into())]);
+                    }
                     if let Some((sequence, _)) = owned.filter(|_| identity.is_some()) {
                         let options = [
                             ("identity_start", sequence.start.to_string().into()),

@@ -427,6 +427,22 @@ impl CatalogState {
         found.map(|(_, comment)| comment).filter(|comment| !comment.is_empty())
     }
 
+    /// The catalog that lists the object with this id.
+    fn catalog_of(&self, id: u64) -> Option<&'static str> {
+        let (snapshot, oid) = (&self.snapshot, relation_oid(id));
+        Some(if self.relation(oid).is_some() {
+            "pg_class"
+        } else if self.type_name(oid).is_some() {
+            "pg_type"
+        } else if snapshot.function_by_id(id).is_some()
+            || snapshot.procedures().values().any(|it| it.id == id)
+        {
+            "pg_proc"
+        } else {
+            snapshot.extensions().find(|it| it.id == id).map(|_| "pg_extension")?
+        })
+    }
+
     fn subject(&self, on: &Subject) -> Option<(&'static str, u32, usize)> {
         let id = on.relation;
         if id == 0 {
@@ -446,7 +462,11 @@ impl CatalogState {
             return Some(("pg_class", oid, place + 1));
         }
         Some(match table {
-            _ if *on == Subject::relation(id) => ("pg_class", oid, 0),
+            _ if *on == Subject::relation(id) => (self.catalog_of(id)?, oid, 0),
+            _ if on.part.starts_with("trigger ") => {
+                let mut triggers = self.snapshot.triggers(id).all.into_iter();
+                ("pg_trigger", triggers.find(|it| Subject::trigger(id, it.id) == *on)?.oid(), 0)
+            }
             Some(table) if *on == Subject::key_index(id) => {
                 ("pg_class", table.primary_key_oid(), 0)
             }

@@ -7,10 +7,14 @@ use meridian_sql_catalog::{
     CheckInfo, ColumnInfo, ForeignKey, OnDelete, OwnedBy, ReferentialAction, Subject, TableInfo,
     TypeInfo, check_oid,
 };
+use meridian_sql_functions::extensions::{AVAILABLE, Extension};
 use meridian_sql_parser::quote_identifier;
+use meridian_sql_types::PgType;
 use meridian_storage::Order;
 
 use super::state::{CatalogState, Relation};
+use super::viewdef::Over;
+use crate::plan::extensions::PREFIX;
 
 impl CatalogState {
     /// The expression that `pg_attrdef` has for a column: its own default, or its generation expression.
@@ -33,11 +37,10 @@ impl CatalogState {
     }
 
     /// The same as PostgreSQL shows it.
-    pub(super) fn column_expression_text(&self, column: &ColumnInfo, text: &str) -> String {
+    pub(super) fn column_expression_text(&self, of: PgType, text: &str, over: Over<'_>) -> String {
         let expr = self.snapshot.expression(text).ok();
-        let constant =
-            expr.and_then(|it| super::viewdef::constant_default(self, &it, column.pg_type));
-        constant.unwrap_or_else(|| self.default_text(text))
+        let constant = expr.and_then(|it| super::viewdef::constant_default(self, &it, of));
+        constant.unwrap_or_else(|| self.deparsed(text, over, false))
     }
 
     /// Whether a foreign key is initially deferred, if it is deferrable.
@@ -56,34 +59,32 @@ impl CatalogState {
         })
     }
 
-    /// The expression that an index's column holds, as an index definition has it.
+    /// The expression that an index's column holds, and whether it is a call.
     pub(super) fn index_expression(
         &self,
         index: &TableInfo,
         column: &ColumnInfo,
-    ) -> Option<String> {
-        let (_, text) = self
-            .snapshot
-            .computed(index.id)?
-            .expressions
-            .iter()
-            .find(|(id, _)| *id == column.id)?;
-        let shown = self.default_text(text);
-        Some(if matches!(self.snapshot.expression(text), Ok(Expr::Function(_))) {
-            shown
-        } else {
-            format!("({shown})")
-        })
+        pretty: bool,
+    ) -> Option<(String, bool)> {
+        let mut expressions = self.snapshot.computed(index.id)?.expressions.iter();
+        let (_, text) = expressions.find(|(id, _)| *id == column.id)?;
+        let is_call = matches!(self.snapshot.expression(text), Ok(Expr::Function(_)));
+        Some((self.over_indexed(index, text, pretty)?, is_call))
     }
 
-    pub(super) fn index_predicate(&self, index: &TableInfo) -> Option<String> {
-        Some(format!(
-            "({})",
-            self.default_text(self.snapshot.computed(index.id)?.predicate.as_ref()?)
+    pub(super) fn index_predicate(&self, index: &TableInfo, pretty: bool) -> Option<String> {
+        self.over_indexed(index, self.snapshot.computed(index.id)?.predicate.as_ref()?, pretty)
+    }
+
+    fn over_indexed(&self, index: &TableInfo, text: &str, pretty: bool) -> Option<String> {
+        Some(self.deparsed(
+            text,
+            Over::Table(self.snapshot.table_by_id(index.index?.table)?),
+            pretty,
         ))
     }
 
-    /// A stored expression as it is shown: with the names of sequences and types, in place of their object ids.
+    /// A stored expression as it was written, but with the names of sequences and types, in place of their object ids.
     pub(super) fn default_text(&self, default: &str) -> String {
         const CAST: &str = "'::regclass";
         let default = default.replace("'::REGCLASS", CAST);
@@ -105,7 +106,29 @@ impl CatalogState {
                 &self.format_type(own.oid(), None),
             )
         };
-        self.snapshot.types().fold(text + rest, named)
+        self.with_extension_names(self.snapshot.types().fold(text + rest, named))
+    }
+
+    /// The name of an installed extension's function, with its schema if the search path lacks that.
+    pub(super) fn extension_function(&self, extension: &Extension, name: &str) -> Option<String> {
+        let schema = self.snapshot.extension(extension.name)?.schema;
+        let is_visible =
+            self.search_path().iter().any(|it| it == self.snapshot.schema_name(schema));
+        Some(self.qualified(schema, name, is_visible))
+    }
+
+    fn with_extension_names(&self, mut text: String) -> String {
+        for extension in AVAILABLE {
+            for name in extension.functions {
+                let stored = format!("{PREFIX}{name}(");
+                if text.contains(&stored)
+                    && let Some(shown) = self.extension_function(extension, name)
+                {
+                    text = text.replace(&stored, &format!("{shown}("));
+                }
+            }
+        }
+        text
     }
 
     fn foreign_key_definition(&self, oid: u32) -> Option<String> {
@@ -121,32 +144,32 @@ impl CatalogState {
             ReferentialAction::SetDefault => format!(" ON {on} SET DEFAULT"),
         };
         Some(format!(
-            "FOREIGN KEY ({}) REFERENCES {}({}){}{}{}",
+            "FOREIGN KEY ({}) REFERENCES {}({}){}{}{}{}",
             list(table, &key.columns),
             self.regclass_name(parent.oid()),
             list(parent, &key.parent_columns),
+            if self.snapshot.is_full_match(table.id, &key.name) { " MATCH FULL" } else { "" },
             action("UPDATE", key.on_update),
             action("DELETE", key.on_delete),
             deferral_clause(self.key_deferral(table, key))
         ))
     }
 
-    fn check(&self, oid: u32) -> Option<&CheckInfo> {
-        self.snapshot
-            .tables()
-            .iter()
-            .find_map(|table| {
-                let place = (0..table.checks.len()).find(|place| table.check_oid(*place) == oid)?;
-                table.checks.get(place)
-            })
-            .or_else(|| {
-                self.domain_checks().find(|(.., own)| *own == oid).map(|(_, check, _)| check)
-            })
+    /// The check with this object id, and what it is about.
+    fn check(&self, oid: u32) -> Option<(&CheckInfo, Over<'_>)> {
+        let of_table = self.snapshot.tables().iter().find_map(|table| {
+            let place = (0..table.checks.len()).find(|place| table.check_oid(*place) == oid)?;
+            Some((&table.checks[place], Over::Table(table)))
+        });
+        of_table.or_else(|| {
+            let (domain, check, _) = self.domain_checks().find(|(.., own)| *own == oid)?;
+            Some((check, Over::Value(domain.pg_type())))
+        })
     }
 
     /// `PRIMARY KEY (a, b)`, `CHECK (a > 0)`, or `FOREIGN KEY (a) REFERENCES t(b) ON DELETE CASCADE` for the
     /// constraint that stands for being interleaved.
-    pub(super) fn constraint_definition(&self, oid: u32) -> Option<String> {
+    pub(super) fn constraint_definition(&self, oid: u32, pretty: bool) -> Option<String> {
         if let Some(table) = self.primary_key(oid) {
             return Some(format!("PRIMARY KEY ({})", key_list(table.key_columns())));
         }
@@ -157,8 +180,8 @@ impl CatalogState {
                 deferral_clause(self.snapshot.deferral(&Subject::key(index.id)))
             ));
         }
-        if let Some(check) = self.check(oid) {
-            return Some(format!("CHECK ({})", self.default_text(&check.expression)));
+        if let Some((check, over)) = self.check(oid) {
+            return Some(format!("CHECK ({})", self.deparsed(&check.expression, over, pretty)));
         }
         if let Some(definition) = self.foreign_key_definition(oid) {
             return Some(definition);
@@ -202,10 +225,12 @@ impl CatalogState {
             Relation::Index(own) => Some(own),
             _ => None,
         };
-        let shown = |key: &ColumnInfo| {
-            own.and_then(|own| self.index_expression(own, key))
-                .unwrap_or_else(|| quote_identifier(&key.name))
-        };
+        let shown =
+            |key: &ColumnInfo| match own.and_then(|own| self.index_expression(own, key, pretty)) {
+                Some((call, true)) => call,
+                Some((other, false)) => format!("({other})"),
+                None => quote_identifier(&key.name),
+            };
         if column > 0 {
             let mut columns = keys.iter().map(|(key, _)| *key).chain(included);
             return columns.nth(column - 1).map(shown);
@@ -221,7 +246,7 @@ impl CatalogState {
             columns => format!(" INCLUDE ({})", key_list(columns.iter().copied())),
         };
         let predicate = own
-            .and_then(|own| self.index_predicate(own))
+            .and_then(|own| self.index_predicate(own, pretty))
             .map(|own| format!(" WHERE {own}"))
             .unwrap_or_default();
         Some(format!(

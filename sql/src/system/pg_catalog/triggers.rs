@@ -9,6 +9,7 @@ use meridian_sql_types::Value;
 use super::definition::Definition;
 use super::rows::Row;
 use super::state::CatalogState;
+use super::viewdef::Over;
 
 fn all(state: &CatalogState) -> impl Iterator<Item = (&TableInfo, TriggerInfo)> {
     let tables = state.snapshot.tables().iter();
@@ -17,8 +18,13 @@ fn all(state: &CatalogState) -> impl Iterator<Item = (&TableInfo, TriggerInfo)> 
     })
 }
 
-fn condition(state: &CatalogState, trigger: &TriggerInfo) -> Option<String> {
-    trigger.condition.as_ref().map(|text| format!("({})", state.default_text(text)))
+fn condition(
+    state: &CatalogState,
+    table: &TableInfo,
+    trigger: &TriggerInfo,
+    pretty: bool,
+) -> Option<String> {
+    trigger.condition.as_ref().map(|text| state.deparsed(text, Over::Versions(table), pretty))
 }
 
 /// `EXECUTE FUNCTION f('a')`
@@ -49,7 +55,7 @@ pub(super) fn rows(state: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("tgnargs", trigger.arguments.len().into()),
             ("tgattr", table.positions_of(&trigger.columns).map(|at| at + 1).collect()),
             ("tgargs", Value::Bytes(arguments.collect())),
-            ("tgqual", condition(state, &trigger).into()),
+            ("tgqual", condition(state, table, &trigger, false).into()),
         ])
     };
     all(state).map(row).collect()
@@ -71,7 +77,7 @@ pub(super) fn events(state: &CatalogState, definition: &Definition) -> Vec<Row> 
                 ("event_object_schema", (&table.schema).into()),
                 ("event_object_table", (&table.name).into()),
                 ("action_order", earlier.iter().filter(|it| **it == group).count().into()),
-                ("action_condition", condition(state, &trigger).into()),
+                ("action_condition", condition(state, table, &trigger, false).into()),
                 ("action_statement", action(state, &trigger).into()),
                 ("action_orientation", trigger.level().into()),
                 ("action_timing", trigger.timing().into()),
@@ -96,7 +102,8 @@ pub(super) fn definition(state: &CatalogState, args: &[Value]) -> Outcome {
         TriggerEvent::Update if !columns.is_empty() => format!("UPDATE OF {}", columns.join(", ")),
         other => other.name().to_owned(),
     };
-    let on = match args.get(1).is_some_and(Value::is_true) {
+    let pretty = args.get(1).is_some_and(Value::is_true);
+    let on = match pretty {
         true => state.regclass_name(table.oid()),
         false => format!("{}.{}", quote_identifier(&table.schema), quote_identifier(&table.name)),
     };
@@ -106,7 +113,9 @@ pub(super) fn definition(state: &CatalogState, args: &[Value]) -> Outcome {
         trigger.timing(),
         trigger.events.iter().map(event).collect::<Vec<_>>().join(" OR "),
         trigger.level(),
-        condition(state, &trigger).map(|it| format!("WHEN {it} ")).unwrap_or_default(),
+        condition(state, table, &trigger, pretty)
+            .map(|it| format!("WHEN ({it}) "))
+            .unwrap_or_default(),
         action(state, &trigger)
     )
     .into())

@@ -137,6 +137,7 @@ pub(super) fn format_type(oid: u32, modifier: Option<i32>) -> String {
             let (base, zone) = name.split_once(' ').unwrap_or((name, ""));
             format!("{base}({modifier}) {zone}")
         }
+        "interval" => format!("{name}({})", modifier & 0xffff),
         _ => name.to_owned(),
     }
 }

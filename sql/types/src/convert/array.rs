@@ -43,6 +43,9 @@ pub(super) fn parse(
     text: &str,
     session: &SessionFormat,
 ) -> Result<ScalarValue, SqlError> {
+    if text.trim_start().starts_with('[') && text.contains("]=") {
+        return Err(SqlError::unsupported("an array literal with bounds is not supported"));
+    }
     let tree = tree(text).map_err(|detail| malformed(text, &detail))?;
     let element = element.plain();
     list(&tree, element, &|leaf: &String, pg_type| text::parse(pg_type, leaf, session))
@@ -125,7 +128,6 @@ fn tree(text: &str) -> Result<Node<String>, String> {
     parser.skip_blanks();
     match parser.rest.first() {
         Some(b'{') => {}
-        Some(b'[') => return Err("Arrays with explicit bounds are not supported.".to_owned()),
         _ => {
             let detail = "Array value must start with \"{\" or dimension information.";
             return Err(detail.to_owned());

@@ -79,6 +79,24 @@ pub(crate) fn plain(kept: i256) -> i256 {
     kept.wrapping_sub(kept.wrapping_rem(i256::from_i128(MARK)))
 }
 
+/// Bytes that sort as the number does, without its scale: how many bytes follow, counted up from
+/// `0x80` or for a negative number down from `0x7f`, and then the significant bytes.
+pub(crate) fn to_key(kept: i256) -> Vec<u8> {
+    let number = plain(kept);
+    let (bytes, fill) = (number.to_be_bytes(), if number.is_negative() { 0xff } else { 0 });
+    let digits = &bytes[bytes.iter().take_while(|byte| **byte == fill).count()..];
+    let length = u8::try_from(digits.len()).unwrap_or_default();
+    [&[if number.is_negative() { 0x7f - length } else { 0x80 + length }], digits].concat()
+}
+
+/// The inverse of [`to_key`]; nothing if the bytes are malformed.
+pub(crate) fn from_key(key: &[u8]) -> Option<i256> {
+    let (length, digits) = key.split_first()?;
+    let mut bytes = [if *length < 0x80 { 0xff } else { 0 }; 32];
+    bytes[32_usize.checked_sub(digits.len())?..].copy_from_slice(digits);
+    Some(i256::from_be_bytes(bytes))
+}
+
 /// The number as rows hold it: how many digits are behind the point, and all of them in the fewest bytes.
 pub(crate) fn to_bytes(kept: i256) -> Vec<u8> {
     let (digits, scale) = unpack(kept);
@@ -183,6 +201,17 @@ mod tests {
         assert_eq!(kept("-2"), kept("-2.000"));
         assert_eq!(unpack(kept("2.500")), (i256::from_i128(25), 1));
         assert_eq!(unpack(kept("200")), (i256::from_i128(200), 0));
+    }
+
+    #[test]
+    fn keys_sort_as_numbers_and_ignore_the_scale() {
+        let key = |text| to_key(pack(&number(text)).expect("short"));
+        let ascending = ["-9e37", "-256", "-1.5", "-1e-36", "0", "1e-36", "0.5", "2", "10", "9e37"];
+        assert!(ascending.map(key).is_sorted_by(|one, other| one < other));
+        assert_eq!((key("-2.50"), key("0.000")), (key("-2.5"), key("0")));
+        for text in ascending {
+            assert_eq!(from_key(&key(text)), Some(plain(pack(&number(text)).expect("short"))));
+        }
     }
 
     /// From PostgreSQL 15.

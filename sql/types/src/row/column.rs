@@ -110,8 +110,9 @@ impl<'a> Column<'a> {
             Self::Float4(array) => KeyValue::Float(f64::from(array.value(row))),
             Self::Float8(array) => KeyValue::Float(array.value(row)),
             Self::Numeric(array) => KeyValue::Decimal(array.value(row)),
+            Self::Free(array) => KeyValue::Bytes(unconstrained::to_key(array.value(row))),
             // No key has a column of the type.
-            Self::Free(_) | Self::List(..) => KeyValue::Null,
+            Self::List(..) => KeyValue::Null,
             Self::Text(array) => KeyValue::Text(array.value(row).to_owned()),
             Self::Bytes(array) => KeyValue::Bytes(array.value(row).to_vec()),
             Self::Date(array) => KeyValue::Date(array.value(row)),
@@ -125,7 +126,7 @@ impl<'a> Column<'a> {
     /// Whether the key doesn't give back this very value.
     pub fn key_loses(&self, row: usize) -> bool {
         match self {
-            Self::Interval(_) => true,
+            Self::Interval(_) | Self::Free(_) => true,
             Self::Float4(array) => array.value(row).to_bits() == (-0.0_f32).to_bits(),
             Self::Float8(array) => array.value(row).to_bits() == (-0.0_f64).to_bits(),
             _ => false,

@@ -313,6 +313,9 @@ impl Builder {
             }
             (A::Float8(builder), KeyValue::Float(value)) => builder.append_value(value),
             (A::Numeric(builder), KeyValue::Decimal(value)) => builder.append_value(value),
+            (A::Free(builder), KeyValue::Bytes(value)) => {
+                builder.append_value(unconstrained::from_key(&value).ok_or_else(misfit)?);
+            }
             (A::Text(builder), KeyValue::Text(value)) => builder.append_value(value),
             (A::Bytes(builder), KeyValue::Bytes(value)) => builder.append_value(value),
             (A::Date(builder), KeyValue::Date(value)) => builder.append_value(value),

@@ -24,7 +24,7 @@ pub fn key_type(pg_type: PgType) -> Option<KeyType> {
         PgType::Float4 | PgType::Float8 => KeyType::Float,
         PgType::Numeric { .. } => KeyType::Decimal,
         PgType::Text | PgType::Varchar(_) | PgType::Char(_) | PgType::Enum(_) => KeyType::Text,
-        PgType::Bytea => KeyType::Bytes,
+        PgType::Bytea | PgType::UnboundedNumeric => KeyType::Bytes,
         PgType::Date => KeyType::Date,
         PgType::Time => KeyType::Time,
         PgType::Timestamp | PgType::Timestamptz => KeyType::Timestamp,
@@ -36,7 +36,7 @@ pub fn key_type(pg_type: PgType) -> Option<KeyType> {
 
 /// Whether a key of the type may not give back the very value.
 pub(super) const fn loses(pg_type: PgType) -> bool {
-    matches!(pg_type, PgType::Float4 | PgType::Float8 | PgType::Interval)
+    matches!(pg_type, PgType::Float4 | PgType::Float8 | PgType::Interval | PgType::UnboundedNumeric)
 }
 
 /// The key of the first columns of the primary key: as many as there are values. The table's own

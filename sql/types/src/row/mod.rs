@@ -32,15 +32,16 @@
 //!
 //! # What a key loses
 //!
-//! Two values that PostgreSQL holds equal have one key: `-0.0` and `0.0`, `1 mon` and `30 days`.
+//! Two values that PostgreSQL holds equal have one key: `-0.0` and `0.0`, `1 mon` and `30 days`,
+//! `2.5` and `2.50`.
 //! Where the key doesn't give back the very value, the value is stored in the value as well: every
-//! interval, and `-0.0`. The order of strings is that of their bytes (collation "C"); a `char(n)` is
+//! interval, every `numeric` of no declared size, and `-0.0`. The order of strings is that of their bytes (collation "C"); a `char(n)` is
 //! stored without the blanks at its end.
 //!
 //! # Caveats
 //!
 //! A range that covers less than the root's whole key also holds the rows of tables interleaved in
-//! it: ask [`RowCodec::owns`]. `jsonb` is no key here, nor are arrays and `numeric` of no declared size. Arrays
+//! it: ask [`RowCodec::owns`]. `jsonb` is no key here, nor are arrays. Arrays
 //! of several dimensions, and of `numeric`, aren't stored.
 
 mod column;

@@ -420,7 +420,6 @@ fn tables_that_cannot_be_stored_are_refused() {
         RowCodec::new(schema).expect_err("refused").sqlstate
     };
     assert_eq!(refused(vec![column(1, PgType::Jsonb)]), SqlState::FEATURE_NOT_SUPPORTED);
-    assert_eq!(refused(vec![column(1, PgType::UnboundedNumeric)]), SqlState::FEATURE_NOT_SUPPORTED);
     let twice = vec![column(1, PgType::Int4), column(2, PgType::Int4), column(2, PgType::Int4)];
     assert_eq!(refused(twice), SqlState::INTERNAL_ERROR);
     assert_eq!(refused(vec![column(0, PgType::Int4)]), SqlState::INTERNAL_ERROR);

@@ -3,6 +3,7 @@
 mod units;
 
 use bigdecimal::BigDecimal;
+use datafusion::common::{DataFusionError, ScalarValue};
 use meridian_sql_types::calendar::{
     DATE_INFINITY, DATE_NEGATIVE_INFINITY, MICROS_PER_DAY, MICROS_PER_SECOND, TIMESTAMP_INFINITY,
     TIMESTAMP_NEGATIVE_INFINITY, check_timestamp, civil_from_days, date_from_days, days_from_civil,
@@ -101,22 +102,40 @@ fn date_part(call: &Call<'_>) -> Outcome {
     Ok(extracted(call, unit, of)?.to_string().parse::<f64>().ok().into())
 }
 
-/// Rounds a value, or the elements of an array, as a cast to `timestamp(3)` does. The second argument of the call is
-/// the number of digits.
-fn round_seconds(value: Value, call: &Call<'_>) -> Outcome {
+/// A time, timestamp or interval, or an array of them, with this many digits of its seconds.
+///
+/// # Errors
+/// If the rounded value is out of range.
+pub fn with_precision(
+    value: &ScalarValue,
+    of: PgType,
+    digits: u8,
+) -> Result<ScalarValue, SqlError> {
+    if value.is_null() {
+        return Ok(value.clone());
+    }
+    let internal = |error: DataFusionError| SqlError::internal(error.to_string());
+    let rounded =
+        round_seconds(Value::of(&value.to_array().map_err(internal)?, 0), of, digits.into())?;
+    let array = meridian_sql_types::value::array(&value.data_type(), std::iter::once(&rounded));
+    ScalarValue::try_from_array(&array, 0).map_err(internal)
+}
+
+/// Rounds a value, or the elements of an array, as a cast to `timestamp(3)` does.
+fn round_seconds(value: Value, of: PgType, digits: i64) -> Outcome {
     /// PostgreSQL rounds a timestamp away from 2000-01-01.
     const ORIGIN: i64 = 10_957 * MICROS_PER_DAY;
-    let unit = 10_i64.pow(u32::try_from(6 - call.int(1).clamp(0, 6)).unwrap_or_default());
+    let unit = 10_i64.pow(u32::try_from(6 - digits.clamp(0, 6)).unwrap_or_default());
     let round =
         |micros: i64| micros.signum() * (micros.abs().saturating_add(unit / 2) / unit * unit);
     Ok(match value {
-        Value::List(items) => return items.into_iter().map(|it| round_seconds(it, call)).collect(),
+        Value::List(items) => {
+            return items.into_iter().map(|it| round_seconds(it, of, digits)).collect();
+        }
         Value::Interval(span) => {
             interval::from_parts(span.months, span.days, round(interval::micros(span)))?.into()
         }
-        Value::Int(micros) if call.pg_type(0).base().plain() == PgType::Time => {
-            round(micros).into()
-        }
+        Value::Int(micros) if of.base().plain() == PgType::Time => round(micros).into(),
         Value::Int(micros) if !is_infinite(micros) => (round(micros - ORIGIN) + ORIGIN).into(),
         infinite_or_null => infinite_or_null,
     })
@@ -306,7 +325,7 @@ pub(super) fn functions() -> Vec<Functions> {
             "round_seconds(timestamp, int4) timestamp; round_seconds(timestamptz, int4) timestamptz; \
              round_seconds(time, int4) time; round_seconds(interval, int4) interval; \
              round_seconds(array, int4) array",
-            |c| round_seconds(c.value(0), c),
+            |c| round_seconds(c.value(0), c.pg_type(0), c.int(1)),
         ),
         // The ordering expressions of RANGE frames.
         of("finite_instant(timestamp) timestamp; finite_instant(timestamptz) timestamptz", |c| {

@@ -1,6 +1,6 @@
 //! The statements that would create a routine, or the rule of a view.
 
-use meridian_sql_catalog::{Argument, FunctionInfo, PUBLIC, ProcedureInfo, relation_oid};
+use meridian_sql_catalog::{Argument, FunctionInfo, PUBLIC, ProcedureInfo};
 use meridian_sql_functions::Outcome;
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::statement::definition::Mode;
@@ -47,22 +47,26 @@ pub(super) fn arguments(
 ) -> String {
     let is_procedure = world.snapshot.function_by_id(routine.id).is_none();
     let is_table = world.snapshot.function_result(routine.id).is_table;
-    let shown = routine.arguments.iter().filter(|it| !is_table || it.mode == Mode::In).map(|it| {
-        let mode = match it.mode {
-            Mode::In if is_procedure => "IN ",
-            Mode::In => "",
-            Mode::Out => "OUT ",
-            Mode::InOut => "INOUT ",
-        };
-        let default =
-            it.default.as_ref().filter(|_| with_defaults).map(|it| format!(" DEFAULT {it}"));
-        format!("{mode}{}{}", name_and_type(world, it), default.unwrap_or_default())
-    });
+    let shown = world
+        .parameters(routine)
+        .into_iter()
+        .filter(|(it, _)| !is_table || it.mode == Mode::In)
+        .map(|(it, oid)| {
+            let mode = match it.mode {
+                Mode::In if is_procedure => "IN ",
+                Mode::In => "",
+                Mode::Out => "OUT ",
+                Mode::InOut => "INOUT ",
+            };
+            let default =
+                it.default.as_ref().filter(|_| with_defaults).map(|it| format!(" DEFAULT {it}"));
+            format!("{mode}{}{}", name_and_type(world, (it, oid)), default.unwrap_or_default())
+        });
     shown.collect::<Vec<_>>().join(", ")
 }
 
-fn name_and_type(world: &CatalogState, argument: &Argument) -> String {
-    let pg_type = world.format_type(argument.pg_type.oid(), None);
+fn name_and_type(world: &CatalogState, (argument, oid): (&Argument, u32)) -> String {
+    let pg_type = world.format_type(oid, None);
     match argument.name.as_str() {
         "" => pg_type,
         name => format!("{} {pg_type}", quote_identifier(name)),
@@ -76,14 +80,12 @@ pub(super) fn result(world: &CatalogState, function: &FunctionInfo) -> String {
         return "trigger".to_owned();
     }
     if result.is_table {
-        let columns: Vec<_> =
-            function.routine.results().map(|it| name_and_type(world, it)).collect();
+        let outputs =
+            world.parameters(&function.routine).into_iter().filter(|(it, _)| it.mode != Mode::In);
+        let columns: Vec<_> = outputs.map(|it| name_and_type(world, it)).collect();
         return format!("TABLE({})", columns.join(", "));
     }
-    let name = match result.row_type {
-        Some(table) => world.regclass_name(relation_oid(table)),
-        None => world.format_type(function.returns.oid(), None),
-    };
+    let name = world.format_type(world.result_type(function), None);
     if result.is_set { format!("SETOF {name}") } else { name }
 }
 

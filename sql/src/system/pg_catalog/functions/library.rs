@@ -19,6 +19,7 @@ use crate::expr::routine::no_session;
 use crate::system::pg_catalog::state::{
     CatalogState, FUNCTIONS as FIRST_FUNCTION, Relation, SessionInfo, UTF8,
 };
+use crate::system::pg_catalog::viewdef::Over;
 
 use crate::system::pg_catalog::triggers;
 use crate::tablets::sequences::Numbers;
@@ -54,7 +55,18 @@ pub(super) fn all() -> Vec<SessionFunction> {
         called("pg_client_encoding", 0..=0, PgType::Name, |_, _| Ok("UTF8".into())),
         strict("pg_encoding_to_char", 1..=1, PgType::Name, encoding_to_char),
         strict("pg_get_constraintdef", 1..=2, PgType::Text, constraint_definition),
-        strict("pg_get_expr", 2..=3, PgType::Text, |_, args| Ok(args[0].clone())),
+        strict("pg_get_expr", 2..=3, PgType::Text, |world, args| {
+            // The catalogs hold the text with all its parentheses.
+            let table = args[1].as_oid().and_then(|oid| world.snapshot.relation_by_oid(oid));
+            Ok(match (&args[0], table) {
+                (Value::Text(text), Some(table))
+                    if args.get(2).is_some_and(Value::is_true) && text.starts_with('(') =>
+                {
+                    world.deparsed(text, Over::Table(table), true).into()
+                }
+                (other, _) => other.clone(),
+            })
+        }),
         strict("pg_function_is_visible", 1..=1, PgType::Bool, |w, args| {
             if let Some(own) = args[0].as_oid().and_then(|oid| w.function(oid)) {
                 return Ok(w.is_function_visible(own).into());
@@ -81,8 +93,8 @@ pub(super) fn all() -> Vec<SessionFunction> {
         strict("pg_type_is_visible", 1..=1, PgType::Bool, |world, args| {
             Ok(args[0]
                 .as_oid()
-                .and_then(|oid| world.snapshot.type_by_oid(oid))
-                .is_none_or(|own| world.is_type_visible(own))
+                .and_then(|oid| world.type_name(oid))
+                .is_none_or(|(.., is_visible)| is_visible)
                 .into())
         }),
         strict("pg_relation_is_publishable", 1..=1, PgType::Bool, relation_is_publishable),
@@ -375,7 +387,8 @@ fn encoding_to_char(_: &CatalogState, args: &[Value]) -> Outcome {
 }
 
 fn constraint_definition(world: &CatalogState, args: &[Value]) -> Outcome {
-    Ok(args[0].as_oid().and_then(|oid| world.constraint_definition(oid)).into())
+    let pretty = args.get(1).is_some_and(Value::is_true);
+    Ok(args[0].as_oid().and_then(|oid| world.constraint_definition(oid, pretty)).into())
 }
 
 fn index_definition(world: &CatalogState, args: &[Value]) -> Outcome {

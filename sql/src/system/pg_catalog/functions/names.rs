@@ -2,11 +2,11 @@
 
 use datafusion::sql::sqlparser::ast::Ident;
 use meridian_sql_catalog::lookup::function_named;
-use meridian_sql_catalog::{PropertyKey, Securable};
+use meridian_sql_catalog::{PropertyKey, Securable, TypeInfo};
 use meridian_sql_functions::Outcome;
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::quote_identifier;
-use meridian_sql_types::{SqlError, SqlState, Value};
+use meridian_sql_types::{PgType, SqlError, SqlState, Value};
 
 use super::text_of;
 use crate::system::pg_catalog::state::CatalogState;
@@ -73,6 +73,8 @@ pub(super) fn regnamespace_out(world: &CatalogState, args: &[Value]) -> Outcome 
 
 pub(super) fn regproc_in(world: &CatalogState, args: &[Value]) -> Outcome {
     by_number_or(args, |text| {
+        // A `regprocedure` has argument types too, but none of these functions is overloaded.
+        let text = text.split_once('(').filter(|_| text.ends_with(')')).map_or(text, |it| it.0);
         let name = text.strip_prefix("pg_catalog.").unwrap_or(text);
         let known = types::functions().into_iter().find(|(_, known)| *known == name);
         let own = || {
@@ -111,18 +113,36 @@ pub(super) fn regrole_in(world: &CatalogState, args: &[Value]) -> Outcome {
     })
 }
 
+/// The object id of the built-in type that a text names, whatever its modifier.
+fn built_in_type(text: &str) -> Option<u32> {
+    if let Ok([schema, name]) = identifiers(text).as_deref()
+        && schema == "pg_catalog"
+    {
+        return types::all().find(|it| it.name == name).map(|it| it.oid);
+    }
+    let modified =
+        text.split_once('(').and_then(|(name, rest)| Some((name, rest.split_once(')')?.1)));
+    let plain = modified
+        .map_or_else(|| text.to_owned(), |(name, rest)| format!("{}{rest}", name.trim_end()));
+    let found = PgType::from_text(text).ok().filter(|it| !matches!(it, PgType::Enum(_)));
+    let name = plain.strip_prefix("pg_catalog.").unwrap_or(&plain);
+    found.map(PgType::oid).or_else(|| Some(types::by_name(name)?.oid))
+}
+
 pub(super) fn regtype_in(world: &CatalogState, args: &[Value]) -> Outcome {
     by_number_or(args, |text| {
-        let info = types::by_name(text.strip_prefix("pg_catalog.").unwrap_or(text));
-        let own = || match identifiers(text).ok()?.as_slice() {
-            [name] => world.find_type(None, name),
-            [schema, name] => world.find_type(Some(schema), name),
-            _ => None,
+        let info = built_in_type(text);
+        let own = || {
+            let parts = identifiers(text).ok()?;
+            let (schema, name) = match parts.as_slice() {
+                [name] => (None, name),
+                [schema, name] => (Some(schema.as_str()), name),
+                _ => return None,
+            };
+            let composite = || Some(world.find_composite(schema, name)?.oid());
+            world.find_type(schema, name).map(TypeInfo::oid).or_else(composite)
         };
-        info.map(|info| info.oid)
-            .or_else(|| Some(own()?.oid()))
-            .map(Value::from)
-            .ok_or_else(|| SqlError::undefined_type(text))
+        info.or_else(own).map(Value::from).ok_or_else(|| SqlError::undefined_type(text))
     })
 }
 
@@ -131,7 +151,9 @@ pub(super) fn regtype_out(world: &CatalogState, args: &[Value]) -> Outcome {
     Ok(match types::by_oid(oid) {
         Some(_) => types::format_type(oid, None),
         None if oid == 0 => "-".to_owned(),
-        None if world.snapshot.type_by_oid(oid).is_some() => world.format_type(oid, None),
+        None if world.type_name(oid).is_some() || world.snapshot.relation_by_oid(oid).is_some() => {
+            world.format_type(oid, None)
+        }
         None => oid.to_string(),
     }
     .into())

@@ -12,6 +12,7 @@ use meridian_sql_types::Value;
 use super::{Row, key_numbers, positions, user_tables};
 use crate::system::pg_catalog::definition::Definition;
 use crate::system::pg_catalog::state::CatalogState;
+use crate::system::pg_catalog::viewdef::Over;
 
 /// The numbers of the columns that a check mentions.
 fn checked_columns(world: &CatalogState, table: &TableInfo, check: &CheckInfo) -> Value {
@@ -34,7 +35,7 @@ fn checks(world: &CatalogState, definition: &Definition, table: &TableInfo) -> V
             ("oid", table.check_oid(place).into()),
             ("conname", check.name.clone().into()),
             ("conkey", checked_columns(world, table, check)),
-            ("conbin", world.default_text(&check.expression).into()),
+            ("conbin", world.deparsed(&check.expression, Over::Table(table), false).into()),
             ("connamespace", world.namespace_oid(&table.schema).into()),
             ("contype", 'c'.into()),
             ("convalidated", true.into()),
@@ -62,7 +63,10 @@ fn of_domains<'w>(
             ("convalidated", true.into()),
             ("contypid", domain.oid().into()),
             ("conislocal", true.into()),
-            ("conbin", world.default_text(&check.expression).into()),
+            (
+                "conbin",
+                world.deparsed(&check.expression, Over::Value(domain.pg_type()), false).into(),
+            ),
         ])
     })
 }
@@ -191,7 +195,10 @@ pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("confrelid", parent.oid().into()),
             ("confupdtype", action(key.on_update).into()),
             ("confdeltype", action(key.on_delete).into()),
-            ("confmatchtype", 's'.into()),
+            (
+                "confmatchtype",
+                if world.snapshot.is_full_match(table.id, &key.name) { 'f' } else { 's' }.into(),
+            ),
             ("conislocal", true.into()),
             ("connoinherit", true.into()),
             ("conkey", numbers(table, &key.columns)),

@@ -1,17 +1,17 @@
-//! The rows of `pg_depend`, by which `pg_dump` orders a dump, and of the rules and extensions that it names.
+//! The rows of `pg_depend`, by which `pg_dump` orders a dump, and of the rules that it names.
 //!
 //! The schema `meridian` and all that is in it belong to a built-in extension, so a dump leaves them out.
 
 use meridian_sql_catalog::admin_functions::FUNCTIONS;
 use meridian_sql_catalog::lookup::functions_in;
-use meridian_sql_catalog::{OwnedBy, SYSTEM_SCHEMA, ViewInfo, relation_oid};
+use meridian_sql_catalog::{DeclaredType, OwnedBy, SYSTEM_SCHEMA, ViewInfo, relation_oid};
+use meridian_sql_types::PgType;
 
+use super::extensions::MERIDIAN_EXTENSION;
 use super::{Row, catalog_oid, default_oid, positions, user_tables};
 use crate::sequence_references::sequences_of;
 use crate::system::pg_catalog::definition::Definition;
-use crate::system::pg_catalog::state::{self, CatalogState, MERIDIAN, OWNER, PG_CATALOG, Relation};
-
-const EXTENSION: u32 = 16_381;
+use crate::system::pg_catalog::state::{self, CatalogState, MERIDIAN, Relation};
 
 /// A catalog, and the object id of one of its rows.
 type Object = (&'static str, u32);
@@ -29,16 +29,6 @@ fn constraint(oid: u32) -> Object {
 
 pub(crate) fn rule_oid(view: &ViewInfo) -> u32 {
     view.oid() + 1
-}
-
-pub(super) fn extensions(_: &CatalogState, definition: &Definition) -> Vec<Row> {
-    vec![definition.row([
-        ("oid", EXTENSION.into()),
-        ("extname", SYSTEM_SCHEMA.into()),
-        ("extowner", OWNER.into()),
-        ("extnamespace", PG_CATALOG.into()),
-        ("extversion", env!("CARGO_PKG_VERSION").into()),
-    ])]
 }
 
 /// As in PostgreSQL, a view's query is its rule `_RETURN`.
@@ -145,12 +135,17 @@ fn of_views(world: &CatalogState, all: &mut Vec<Dependency>) {
     }
 }
 
-/// A function needs the table whose rows it returns, and a view needs the functions that it calls.
+/// A function needs the types that it takes and returns, and a view needs the functions that it calls.
 fn of_functions(world: &CatalogState, all: &mut Vec<Dependency>) {
     let function = |id| ("pg_proc", relation_oid(id));
     for id in world.snapshot.functions().map(|it| it.routine.id) {
-        let table = world.snapshot.function_result(id).row_type;
-        all.extend(table.map(|table| (function(id), class(relation_oid(table)), None, 'n')));
+        let signature = world.snapshot.signature(id);
+        let declared = signature.types().filter_map(DeclaredType::id);
+        for other in declared.chain(world.snapshot.function_result(id).row_type) {
+            let catalog =
+                if world.snapshot.table_by_id(other).is_some() { "pg_class" } else { "pg_type" };
+            all.push((function(id), (catalog, relation_oid(other)), None, 'n'));
+        }
     }
     for view in world.snapshot.views() {
         let Ok(query) = world.snapshot.query(&view.query) else { continue };
@@ -159,9 +154,22 @@ fn of_functions(world: &CatalogState, all: &mut Vec<Dependency>) {
     }
 }
 
+/// A domain needs its base domain, and a composite type the enum types of its attributes.
+fn of_types(world: &CatalogState, all: &mut Vec<Dependency>) {
+    let needs = |own, other| (("pg_type", own), ("pg_type", other), None, 'n');
+    for own in world.snapshot.types() {
+        all.extend(world.snapshot.base_domain(own.id).map(|base| needs(own.oid(), base.oid())));
+    }
+    for own in world.snapshot.composite_types() {
+        all.push((class(own.relation_oid()), ("pg_type", own.oid()), None, 'i'));
+        let enums = own.attributes.iter().filter(|it| matches!(it.1, PgType::Enum(_)));
+        all.extend(enums.map(|it| needs(own.oid(), it.1.oid())));
+    }
+}
+
 pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let mut all = Vec::new();
-    for add in [of_keys, of_sequences, of_views, of_functions] {
+    for add in [of_keys, of_sequences, of_views, of_functions, of_types] {
         add(world, &mut all);
     }
     let relations = world
@@ -170,7 +178,7 @@ pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let functions = (state::FUNCTIONS..).zip(FUNCTIONS).map(|(oid, _)| ("pg_proc", oid));
     let members =
         relations.map(|own| class(own.oid())).chain(functions).chain([("pg_namespace", MERIDIAN)]);
-    all.extend(members.map(|member| (member, ("pg_extension", EXTENSION), None, 'e')));
+    all.extend(members.map(|member| (member, ("pg_extension", MERIDIAN_EXTENSION), None, 'e')));
     let row = |(own, on, column, kind): Dependency| {
         definition.row([
             ("classid", catalog_oid(own.0).into()),

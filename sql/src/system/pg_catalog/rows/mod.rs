@@ -1,8 +1,10 @@
 //! The rows of the relations in `pg_catalog`.
 
 pub(super) mod activity;
+mod composites;
 mod constraints;
 pub(super) mod dependencies;
+mod extensions;
 mod fixed;
 pub(crate) mod labels;
 pub(super) mod locks;
@@ -28,6 +30,7 @@ use super::definition::{self, Definition};
 use super::owners::{acl, owner};
 use super::state::{BTREE, CatalogState, HEAP, Relation};
 use super::types::{self, TypeInfo};
+use super::viewdef::Over;
 use crate::system::sequence::COLUMNS as SEQUENCE_COLUMNS;
 
 pub(super) type Row = Vec<Value>;
@@ -46,6 +49,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_attribute" => attributes,
         "pg_auth_members" => roles::members,
         "pg_authid" | "pg_roles" => roles::roles,
+        "pg_cast" => routines::casts,
         "pg_class" => classes,
         "pg_collation" => fixed::collations,
         "pg_constraint" => constraints::rows,
@@ -55,7 +59,8 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_database" => fixed::databases,
         "pg_depend" => dependencies::rows,
         "pg_enum" => user_types::labels,
-        "pg_extension" => dependencies::extensions,
+        "pg_extension" => extensions::installed,
+        "pg_available_extensions" => extensions::available,
         "pg_rewrite" => dependencies::rules,
         "pg_description" => fixed::descriptions,
         "pg_index" => indexes,
@@ -180,7 +185,7 @@ fn classes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("relreplident", if kind == 'r' { 'd' } else { 'n' }.into()),
         ])
     };
-    world.relations().map(row).collect()
+    world.relations().map(row).chain(composites::classes(world, definition)).collect()
 }
 
 /// A column of a relation, of whatever kind, as `pg_attribute` shows it.
@@ -209,15 +214,14 @@ fn identity(world: &CatalogState, table: &TableInfo, column: &ColumnInfo) -> &'s
 
 fn attributes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let attributes = world.relations().flat_map(|relation| Attribute::all(world, relation));
-    attributes.map(|(position, attribute)| attribute.row(definition, position)).collect()
+    let rows = attributes.map(|(position, attribute)| attribute.row(definition, position));
+    rows.chain(composites::attributes(world, definition)).collect()
 }
 
 impl<'a> Attribute<'a> {
-    /// The columns of a relation, with their positions.
-    fn all(world: &CatalogState, relation: Relation<'a>) -> Vec<(usize, Self)> {
-        let oid = relation.oid();
-        let typed = |name: &'a str, pg_type: PgType| Self {
-            relation: oid,
+    fn plain(relation: u32, name: &'a str, pg_type: PgType) -> Self {
+        Self {
+            relation,
             name,
             type_oid: pg_type.oid(),
             modifier: pg_type.typmod(),
@@ -226,7 +230,13 @@ impl<'a> Attribute<'a> {
             identity: "",
             is_generated: false,
             stored_as: pg_type.oid(),
-        };
+        }
+    }
+
+    /// The columns of a relation, with their positions.
+    fn all(world: &CatalogState, relation: Relation<'a>) -> Vec<(usize, Self)> {
+        let oid = relation.oid();
+        let typed = |name: &'a str, pg_type| Self::plain(oid, name, pg_type);
         let declared = |table: u64, column: &'a ColumnInfo| {
             let (type_oid, modifier) = world.declared_type(table, column);
             Self { type_oid, modifier, ..typed(&column.name, column.pg_type) }
@@ -318,12 +328,19 @@ fn defaults(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     for table in user_tables(world) {
         for (position, column) in table.columns.iter().enumerate() {
             if let Some(default) = world.column_expression(table, column) {
-                rows.push(definition.row([
-                    ("oid", default_oid(table, position).into()),
-                    ("adrelid", table.oid().into()),
-                    ("adnum", attribute_number(position)),
-                    ("adbin", world.column_expression_text(column, default).into()),
-                ]));
+                rows.push(
+                    definition.row([
+                        ("oid", default_oid(table, position).into()),
+                        ("adrelid", table.oid().into()),
+                        ("adnum", attribute_number(position)),
+                        (
+                            "adbin",
+                            world
+                                .column_expression_text(column.pg_type, default, Over::Table(table))
+                                .into(),
+                        ),
+                    ]),
+                );
             }
         }
     }
@@ -382,13 +399,13 @@ fn indexes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         let option = |place| if index.key_order(place) == Order::Desc { 3 } else { 0 };
         let expressions: Vec<_> = index
             .indexed_columns()
-            .filter_map(|column| world.index_expression(index, column))
+            .filter_map(|column| Some(world.index_expression(index, column, false)?.0))
             .collect();
         let own = [
             ("indisunique", (info.unique || info.constraint).into()),
             ("indimmediate", (info.unique || !info.constraint).into()),
             ("indexprs", (!expressions.is_empty()).then(|| expressions.join(", ")).into()),
-            ("indpred", world.index_predicate(index).into()),
+            ("indpred", world.index_predicate(index, false).into()),
             ("indisprimary", false.into()),
             ("indisvalid", info.ready.into()),
             ("indoption", (0..info.indexed).map(option).collect()),

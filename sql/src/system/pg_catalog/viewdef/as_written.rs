@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{self, Expr, Ident, SelectItem, SetExpr, TableFactor};
 use datafusion::sql::sqlparser::tokenizer::Token;
-use meridian_sql_catalog::lookup::{function_named, split, user_type};
-use meridian_sql_catalog::{ViewInfo, ViewSource};
+use meridian_sql_catalog::lookup::{composite_type, function_named, split, user_type};
+use meridian_sql_catalog::{TypeInfo, ViewInfo, ViewSource};
 use meridian_sql_parser::column_name::{UNNAMED, name_of};
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::tokens::tokenize;
@@ -15,6 +15,7 @@ use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_expressions_mu
 use meridian_sql_parser::{build, fold, quote_identifier};
 
 use super::names::{added_columns, relation, source_named};
+use crate::plan::extensions::providing;
 use crate::system::pg_catalog::state::CatalogState;
 
 pub(super) fn query(world: &CatalogState, view: &ViewInfo) -> String {
@@ -222,9 +223,11 @@ fn qualify_objects(world: &CatalogState, path: &[String], query: &mut ast::Query
     let _: ControlFlow<()> = visit_expressions_mut(query, |expr| {
         match expr {
             Expr::Cast { data_type, .. } => {
-                if let Some(name) = user_type(&world.snapshot, path, data_type)
-                    .and_then(|own| parsed(&world.format_type(own.oid(), None)))
-                {
+                let composite = || Some(composite_type(&world.snapshot, path, data_type)?.oid());
+                let oid = user_type(&world.snapshot, path, data_type)
+                    .map(TypeInfo::oid)
+                    .or_else(composite);
+                if let Some(name) = oid.and_then(|oid| parsed(&world.format_type(oid, None))) {
                     *data_type = ast::DataType::Custom(name, Vec::new());
                 }
             }
@@ -235,6 +238,12 @@ fn qualify_objects(world: &CatalogState, path: &[String], query: &mut ast::Query
                         &own.routine.name,
                         world.is_function_visible(own),
                     ))
+                {
+                    call.name = name;
+                } else if let Some(extension) = providing(&world.snapshot, path, &call.name)
+                    && let Some((_, name)) = split(&call.name)
+                    && let Some(name) =
+                        world.extension_function(extension, &name).as_deref().and_then(parsed)
                 {
                     call.name = name;
                 }

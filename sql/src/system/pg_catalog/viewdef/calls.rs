@@ -62,6 +62,10 @@ const PLAIN: &[(&str, &[PgType], PgType)] = &[
 
 /// A call of a function.
 pub(super) fn call(name: &str, args: Vec<Typed>, formats: &Formats) -> Result<Called, Unknown> {
+    let is_pattern = |arg: &Typed| arg.of.is_none_or(PgType::is_string);
+    if name == "substring" && args.iter().all(is_pattern) {
+        return each(args, TEXT, TEXT, formats);
+    }
     if let Some((_, types, of)) = PLAIN.iter().find(|(known, ..)| *known == name) {
         if args.len() > types.len() {
             return Err(Unknown);

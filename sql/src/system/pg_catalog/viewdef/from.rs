@@ -170,7 +170,7 @@ impl Reader<'_> {
                 let own = if is_with || args.is_some() {
                     last.clone()
                 } else {
-                    relation(self.world, self.view, name)?.1
+                    relation(self.world, self.view.ok_or(Unknown)?, name)?.1
                 };
                 (alias(given).unwrap_or(last), own)
             }
@@ -196,7 +196,8 @@ impl Reader<'_> {
                 let (text, columns) = match with.filter(|_| name.0.len() == 1) {
                     Some((name, columns)) => (quote_identifier(name), columns.clone()),
                     None => {
-                        let (text, _, columns) = relation(self.world, self.view, name)?;
+                        let (text, _, columns) =
+                            relation(self.world, self.view.ok_or(Unknown)?, name)?;
                         (text, columns)
                     }
                 };
@@ -289,6 +290,7 @@ impl Reader<'_> {
             // USING would be ambiguous if one side has gained a column of the same name.
             if self
                 .view
+                .ok_or(Unknown)?
                 .sources
                 .iter()
                 .flat_map(|it| added_columns(self.world, it))

@@ -10,6 +10,7 @@ mod expr;
 mod from;
 mod names;
 mod query;
+mod stored;
 mod text;
 mod typed;
 
@@ -20,6 +21,7 @@ use meridian_sql_types::{PgType, SessionFormat};
 
 use self::names::Names;
 use self::query::Reader;
+pub(super) use self::stored::Over;
 use self::typed::Formats;
 use super::state::CatalogState;
 
@@ -95,7 +97,7 @@ fn read(world: &CatalogState, view: &ViewInfo) -> Result<Vec<text::Part>, Unknow
     {
         return Err(Unknown);
     }
-    let reader = Reader { world, view, names: Names::new(), formats };
+    let reader = Reader { world, view: Some(view), names: Names::new(), formats };
     let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
     Ok(reader.query(&query, Some(&columns), true)?.parts)
 }

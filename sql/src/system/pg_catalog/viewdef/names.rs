@@ -16,7 +16,7 @@ use crate::system::pg_catalog::state::{CatalogState, Relation};
 pub(super) struct Column {
     /// What the query calls it.
     pub(super) then: String,
-    /// What it is called now.
+    /// What it is called now. Empty for a domain's VALUE.
     pub(super) now: String,
     pub(super) of: Option<PgType>,
 }
@@ -32,7 +32,7 @@ impl Column {
 pub(super) struct Range {
     /// What the query calls it.
     pub(super) then: String,
-    /// Unlike all others that could be meant.
+    /// Unlike all others that could be meant. Empty if its columns need no qualifier.
     pub(super) now: String,
     pub(super) columns: Vec<Column>,
 }
@@ -69,7 +69,11 @@ impl Level {
     pub(super) fn found(&self, (range, column): (usize, usize)) -> Found {
         let range = &self.ranges[range];
         let column = &range.columns[column];
-        let text = format!("{}.{}", quote_identifier(&range.now), quote_identifier(&column.now));
+        let text = match (range.now.as_str(), column.now.as_str()) {
+            ("", "") => "VALUE".to_owned(),
+            ("", name) => quote_identifier(name),
+            (range, name) => format!("{}.{}", quote_identifier(range), quote_identifier(name)),
+        };
         Found { text, name: column.now.clone(), of: column.of }
     }
 }

@@ -21,7 +21,8 @@ use crate::system::pg_catalog::state::CatalogState;
 #[derive(Clone)]
 pub(super) struct Reader<'w> {
     pub(super) world: &'w CatalogState,
-    pub(super) view: &'w ViewInfo,
+    /// `None` for an expression outside of a view, which has no FROM.
+    pub(super) view: Option<&'w ViewInfo>,
     pub(super) names: Names,
     pub(super) formats: Formats,
 }

@@ -1,5 +1,6 @@
 //! Expressions with their types, and the conversions that PostgreSQL shows.
 
+use meridian_sql_functions::signature::implicit;
 use meridian_sql_types::{BaseType, PgType, SessionFormat, text};
 
 use super::Unknown;
@@ -44,11 +45,11 @@ impl Typed {
             return constant(text.as_deref(), to, formats);
         }
         let from = self.of.ok_or(Unknown)?;
-        Ok(if from.base() == to.base() && from.is_array() == to.is_array() {
-            self
-        } else {
-            cast(self, to)
-        })
+        if from.base() == to.base() && from.is_array() == to.is_array() {
+            return Ok(self);
+        }
+        // Without an implicit cast, another overload is meant.
+        if implicit(from, to) { Ok(cast(self, to)) } else { Err(Unknown) }
     }
 
     /// The same, but a constant of no type is a text.

@@ -3,6 +3,8 @@
 //! As in PL/pgSQL, an ambiguous name is refused. The columns of every query must therefore be
 //! known; those of a subquery or WITH query are its select list.
 
+mod arrays;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -12,7 +14,7 @@ use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::parameters::placeholder;
 use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_parser::{build, fold};
-use meridian_sql_types::{PgType, SqlError, SqlState};
+use meridian_sql_types::{SqlError, SqlState};
 
 use super::program::{Kind, Part, Target, Use, Variable};
 use crate::plan::Scope;
@@ -278,24 +280,18 @@ impl<'n> Names<'n> {
         }
     }
 
-    /// The element of an array variable that an expression stands for, if its subscript is a variable or
-    /// a number. The statement then has it as one parameter, and may look a key up with it.
-    fn element(&self, expr: &ast::Expr) -> Result<Option<Use>, SqlError> {
-        let ast::Expr::CompoundFieldAccess { root, access_chain } = expr else { return Ok(None) };
-        let [ast::AccessExpr::Subscript(ast::Subscript::Index { index })] = access_chain.as_slice()
-        else {
-            return Ok(None);
+    /// `(row).field` or `$1.field`, where the row is a variable.
+    fn field_of_row(
+        &self,
+        root: &ast::Expr,
+        access: &[ast::AccessExpr],
+    ) -> Result<Option<Use>, SqlError> {
+        let [ast::AccessExpr::Dot(ast::Expr::Identifier(field))] = access else { return Ok(None) };
+        let row = if let ast::Expr::Nested(row) = root { row } else { root };
+        let is_row = |it: &Use| {
+            it.part == Part::All && !matches!(self.variables[it.variable].kind, Kind::Of(_))
         };
-        let whole = |expr| {
-            let found = self.meant(expr)?.filter(|it| it.part == Part::All);
-            Ok::<_, SqlError>(found.map(|it| (it.variable, &self.variables[it.variable].kind)))
-        };
-        let Some((variable, Kind::Of(PgType::Array(_)))) = whole(root)? else { return Ok(None) };
-        let part = match whole(index)? {
-            Some((index, Kind::Of(PgType::Int4))) => Some(Part::Element(index)),
-            _ => index.to_string().parse().ok().map(Part::ElementAt),
-        };
-        Ok(part.map(|part| Use { variable, part }))
+        Ok(self.meant(row)?.filter(is_row).map(|it| Use { part: Part::Field(fold(field)), ..it }))
     }
 
     /// The fields that `name.*` stands for, if the name is that of a row variable.
@@ -329,7 +325,10 @@ impl<'n> Names<'n> {
         for item in std::mem::take(items) {
             let values = match &item {
                 ast::SelectItem::QualifiedWildcard(ObjectName(name), _) => self.expanded(name)?,
-                ast::SelectItem::UnnamedExpr(expr) => self.meant(expr)?.map(|_| vec![expr.clone()]),
+                ast::SelectItem::UnnamedExpr(expr) => (self.meant(expr)?.is_some()
+                    || arrays::is_bound(expr)
+                    || matches!(expr, ast::Expr::CompoundFieldAccess { .. }))
+                .then(|| vec![expr.clone()]),
                 _ => None,
             };
             let named = |expr| match name_of(&expr, 0) {
@@ -411,6 +410,22 @@ impl<'n> Names<'n> {
         Ok(())
     }
 
+    /// Replaces `(row).field` as a whole, before the row is visited.
+    fn replace_field(&mut self, expr: &mut ast::Expr) -> Result<(), SqlError> {
+        if let ast::Expr::CompoundFieldAccess { root, access_chain } = &*expr
+            && let Some(Use { variable, part }) = self.field_of_row(root, access_chain)?
+        {
+            *expr = self.part(variable, part);
+        }
+        Ok(())
+    }
+
+    /// A parameter that later visits leave alone.
+    fn part(&mut self, variable: usize, part: Part) -> ast::Expr {
+        let name = ast::Ident::new(self.parameter(Use { variable, part }));
+        ast::Expr::Identifier(ast::Ident { quote_style: Some(DONE), ..name })
+    }
+
     /// The parameter for a use.
     fn parameter(&mut self, own: Use) -> String {
         let place = self.uses.iter().position(|other| *other == own).unwrap_or_else(|| {
@@ -477,6 +492,9 @@ impl VisitorMut for Names<'_> {
             level.outside = std::mem::replace(&mut level.visible, visible);
             level.earlier.extend(own);
         }
+        if let ast::TableFactor::UNNEST { array_exprs, .. } = factor {
+            flow(array_exprs.iter_mut().try_for_each(|it| self.replace_by_values(it).map(drop)))?;
+        }
         ControlFlow::Continue(())
     }
 
@@ -516,15 +534,7 @@ impl VisitorMut for Names<'_> {
 
     fn pre_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<SqlError> {
         flow(self.replace_wildcards(expr))?;
-        match self.element(expr) {
-            Ok(Some(own)) => {
-                let name = ast::Ident::new(self.parameter(own));
-                *expr = ast::Expr::Identifier(ast::Ident { quote_style: Some(DONE), ..name });
-                ControlFlow::Continue(())
-            }
-            Ok(None) => ControlFlow::Continue(()),
-            Err(error) => ControlFlow::Break(error),
-        }
+        flow(self.replace_field(expr).and_then(|()| self.replace_array_parts(expr)))
     }
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<SqlError> {

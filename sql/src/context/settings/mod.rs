@@ -1,5 +1,9 @@
-//! The settings that SET, SHOW and RESET know.
+//! The values of a session's settings: the [built-in](definitions) ones, and those of applications, which
+//! have a dot in their names.
 
+mod definitions;
+
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,6 +11,7 @@ use meridian_sql_parser::search_path::{path_entries, schemas_of};
 use meridian_sql_types::{SessionFormat, SqlError, SqlState, TimeZone};
 use meridian_txn::{CommitProtocol, Protocol};
 
+use self::definitions::{Kind, SETTINGS, Setting};
 use super::authority::NO_ROLE;
 use super::isolation::Level;
 use super::staleness::ReadStaleness;
@@ -14,339 +19,16 @@ use super::staleness::ReadStaleness;
 /// The version of PostgreSQL whose catalogs and behaviour clients find.
 pub const SERVER_VERSION: &str = "15.10 (Meridian)";
 
-/// What values a setting takes.
-#[derive(Clone, Copy, Debug)]
-enum Kind {
-    /// Anything.
-    Text,
-    /// `on` and `off`, and their synonyms.
-    Bool,
-    /// An integer in a range.
-    Integer(i64, i64),
-    /// A duration; in milliseconds without a unit.
-    Duration,
-    /// One of these.
-    Choice(&'static [&'static str]),
-    /// A number of bytes.
-    Size,
-    /// A time zone.
-    Zone,
-    /// The output style of dates, and the order in which day, month and year are read.
-    DateStyle,
-    /// How old reads may be.
-    Staleness,
-    /// Schemas.
-    Path,
-    /// Changes results in PostgreSQL, and is supported only at its default.
-    Fixed,
-    /// Can't be changed.
-    ReadOnly,
-}
-
-struct Setting {
-    /// As SHOW writes it.
-    name: &'static str,
-    default: &'static str,
-    kind: Kind,
-    /// Whether the client is told of changes.
-    reported: bool,
-    description: &'static str,
-}
-
-const fn setting(
-    name: &'static str,
-    default: &'static str,
-    kind: Kind,
-    reported: bool,
-    description: &'static str,
-) -> Setting {
-    Setting { name, default, kind, reported, description }
-}
-
-const ISOLATION: Kind =
-    Kind::Choice(&["serializable", "repeatable read", "read committed", "read uncommitted"]);
-
-/// All settings, by name.
-const SETTINGS: &[Setting] = &[
-    setting("application_name", "", Kind::Text, true, "The name of the client application."),
-    setting(
-        "array_nulls",
-        "on",
-        Kind::Fixed,
-        false,
-        "Whether NULL in an array literal means a null value.",
-    ),
-    setting("backslash_quote", "safe_encoding", Kind::Fixed, false, "Whether \\' is a quote."),
-    setting("block_size", "8192", Kind::ReadOnly, false, "The size of a page in PostgreSQL."),
-    setting("bytea_output", "hex", Kind::Fixed, false, "The output format of bytea."),
-    setting(
-        "check_function_bodies",
-        "on",
-        Kind::Bool,
-        false,
-        "Whether the body of a new routine is checked.",
-    ),
-    setting(
-        "client_encoding",
-        "UTF8",
-        Kind::Choice(&["UTF8", "utf-8", "unicode"]),
-        true,
-        "The client's character set.",
-    ),
-    setting(
-        "client_min_messages",
-        "notice",
-        Kind::Choice(&[
-            "debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error",
-        ]),
-        false,
-        "The message levels that are sent to the client.",
-    ),
-    setting(
-        "DateStyle",
-        "ISO, MDY",
-        Kind::DateStyle,
-        true,
-        "The input and output format of dates.",
-    ),
-    setting(
-        "deadlock_timeout",
-        "1000",
-        Kind::Duration,
-        false,
-        "No effect: the search for a deadlock begins at once.",
-    ),
-    setting("default_table_access_method", "heap", Kind::Text, false, "Accepted."),
-    setting(
-        "default_tablespace",
-        "",
-        Kind::Text,
-        false,
-        "Accepted and ignored: there are no tablespaces.",
-    ),
-    setting(
-        "default_transaction_isolation",
-        "serializable",
-        ISOLATION,
-        false,
-        "The isolation level of new transactions.",
-    ),
-    setting(
-        "default_transaction_read_only",
-        "off",
-        Kind::Bool,
-        true,
-        "Whether new transactions are read-only.",
-    ),
-    setting("default_with_oids", "off", Kind::Fixed, false, "Tables have no object id column."),
-    setting(
-        "escape_string_warning",
-        "on",
-        Kind::Bool,
-        false,
-        "No effect: backslashes in strings are literal.",
-    ),
-    setting(
-        "extra_float_digits",
-        "1",
-        Kind::Integer(-15, 3),
-        false,
-        "Above 0, floats are written exactly; otherwise they are rounded.",
-    ),
-    setting(
-        "idle_in_transaction_session_timeout",
-        "0",
-        Kind::Duration,
-        false,
-        "The maximum idle time between the statements of a transaction.",
-    ),
-    setting("in_hot_standby", "off", Kind::ReadOnly, true, "Whether the server is read-only."),
-    setting("integer_datetimes", "on", Kind::ReadOnly, true, "Times are integers."),
-    setting(
-        "IntervalStyle",
-        "postgres",
-        Kind::Choice(&["postgres", "iso_8601"]),
-        true,
-        "The output format of intervals.",
-    ),
-    setting("is_superuser", "on", Kind::ReadOnly, true, "Whether the user is a superuser."),
-    setting("jit", "off", Kind::Bool, false, "No effect: there is no JIT compiler."),
-    setting(
-        "lc_collate",
-        "C",
-        Kind::ReadOnly,
-        false,
-        "The collation: text is sorted by its bytes.",
-    ),
-    setting("lock_timeout", "0", Kind::Duration, false, "The maximum wait for a lock."),
-    setting(
-        "max_identifier_length",
-        "63",
-        Kind::ReadOnly,
-        false,
-        "The maximum length of an identifier.",
-    ),
-    setting(
-        "max_index_keys",
-        "32",
-        Kind::ReadOnly,
-        false,
-        "The maximum number of columns in an index.",
-    ),
-    setting(
-        "meridian.commit_protocol",
-        "commit_wait",
-        Kind::Choice(&[
-            "commit_wait",
-            "two_phase",
-            "calvin",
-            "optimistic",
-            "parallel_commit",
-            "hlc",
-            "oracle",
-        ]),
-        false,
-        "The protocol of the transactions that begin next.",
-    ),
-    setting(
-        "meridian.fast_path",
-        "on",
-        Kind::Bool,
-        false,
-        "Whether simple statements run as row plans, without physical planning.",
-    ),
-    setting(
-        "meridian.gateway_region",
-        "",
-        Kind::ReadOnly,
-        false,
-        "The region of the node that the session is connected to.",
-    ),
-    setting(
-        "meridian.last_commit",
-        "",
-        Kind::ReadOnly,
-        false,
-        "The timestamp of the session's last commit, and the duration of its phases.",
-    ),
-    setting(
-        "meridian.max_query_memory",
-        "1073741824",
-        Kind::Size,
-        false,
-        "The memory limit for the sorts, joins, aggregates and windows of a query.",
-    ),
-    setting(
-        "meridian.max_transaction_size",
-        "268435456",
-        Kind::Size,
-        false,
-        "The maximum size of the keys and values that a transaction holds in memory.",
-    ),
-    setting(
-        "meridian.min_read_timestamp",
-        "",
-        Kind::Text,
-        false,
-        "The lower bound on the timestamps of the session's reads.",
-    ),
-    setting(
-        "meridian.read_staleness",
-        "strong",
-        Kind::Staleness,
-        false,
-        "How stale read-only statements may be: strong, exact 10s, max 10s.",
-    ),
-    setting(
-        "meridian.report_waits",
-        "off",
-        Kind::Bool,
-        false,
-        "Whether a notice after each statement says what it has waited for.",
-    ),
-    setting(
-        "password_encryption",
-        "scram-sha-256",
-        Kind::Fixed,
-        false,
-        "How passwords are stored.",
-    ),
-    setting("quote_all_identifiers", "off", Kind::Fixed, false, "Names are quoted if needed."),
-    setting("role", NO_ROLE, Kind::Text, false, "The current role."),
-    setting("row_security", "on", Kind::Bool, false, "Accepted."),
-    setting(
-        "search_path",
-        "\"$user\", public",
-        Kind::Path,
-        false,
-        "The schemas that are searched for unqualified names.",
-    ),
-    setting("server_encoding", "UTF8", Kind::ReadOnly, true, "The server's character set."),
-    setting("server_version", SERVER_VERSION, Kind::ReadOnly, true, "The version."),
-    setting("server_version_num", "150010", Kind::ReadOnly, false, "The version as a number."),
-    setting("session_authorization", "", Kind::ReadOnly, true, "The user."),
-    setting(
-        "standard_conforming_strings",
-        "on",
-        Kind::Fixed,
-        true,
-        "Backslashes in strings are literal.",
-    ),
-    setting(
-        "statement_timeout",
-        "0",
-        Kind::Duration,
-        false,
-        "The maximum duration of a statement.",
-    ),
-    setting(
-        "synchronize_seqscans",
-        "on",
-        Kind::Bool,
-        false,
-        "No effect: a scan starts at its first key.",
-    ),
-    setting("synchronous_commit", "on", Kind::Text, false, "Always on."),
-    setting(
-        "TimeZone",
-        "UTC",
-        Kind::Zone,
-        true,
-        "The time zone for displaying and interpreting timestamps.",
-    ),
-    setting(
-        "timezone_abbreviations",
-        "Default",
-        Kind::Fixed,
-        false,
-        "The set of time zone abbreviations.",
-    ),
-    setting(
-        "transaction_isolation",
-        "serializable",
-        ISOLATION,
-        false,
-        "The isolation level of the transaction.",
-    ),
-    setting(
-        "transaction_read_only",
-        "off",
-        Kind::Bool,
-        false,
-        "Whether the current transaction is read-only.",
-    ),
-    setting("transform_null_equals", "off", Kind::Fixed, false, "x = NULL is always null."),
-    setting("xmloption", "content", Kind::Text, false, "Accepted."),
-];
+type Name = Cow<'static, str>;
 
 /// The values of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
-    changed: BTreeMap<&'static str, String>,
+    changed: BTreeMap<Name, String>,
     /// SET LOCAL: until the transaction ends.
-    local: BTreeMap<&'static str, String>,
+    local: BTreeMap<Name, String>,
     /// What RESET goes back to: given at the connection's start.
-    initial: BTreeMap<&'static str, String>,
+    initial: BTreeMap<Name, String>,
     /// If false, every isolation level is accepted and means SERIALIZABLE.
     pub(super) has_weak_isolation: bool,
 }
@@ -355,8 +37,8 @@ impl Settings {
     /// The defaults.
     pub(crate) fn new(user: &str, protocol: impl Into<Protocol>) -> Self {
         let initial = BTreeMap::from([
-            ("session_authorization", user.to_owned()),
-            ("meridian.commit_protocol", protocol.into().name().to_owned()),
+            ("session_authorization".into(), user.to_owned()),
+            ("meridian.commit_protocol".into(), protocol.into().name().to_owned()),
         ]);
         Self {
             changed: BTreeMap::new(),
@@ -376,7 +58,9 @@ impl Settings {
         {
             let value = normalized(setting, value, self.value(setting))?;
             self.check_protocol(setting, &value)?;
-            self.initial.insert(setting.name, value);
+            self.initial.insert(setting.name.into(), value);
+        } else if let Some(name) = custom(name) {
+            self.initial.insert(name, value.to_owned());
         }
         Ok(())
     }
@@ -401,9 +85,24 @@ impl Settings {
     ///
     /// # Errors
     /// `42704` for an unknown name.
-    pub(crate) fn get(&self, name: &str) -> Result<(&'static str, &str), SqlError> {
-        let setting = find(name).ok_or_else(|| unknown(name))?;
-        Ok((setting.name, self.value(setting)))
+    pub(crate) fn get(&self, name: &str) -> Result<(&str, &str), SqlError> {
+        if let Some(setting) = find(name) {
+            return Ok((setting.name, self.value(setting)));
+        }
+        let found = custom(name).and_then(|name| self.initial.get_key_value(&name));
+        let (name, initial) = found.ok_or_else(|| unknown(name))?;
+        Ok((name, self.given(name).unwrap_or(initial)))
+    }
+
+    /// The name of a setting that can be given a value, as SHOW writes it.
+    pub(crate) fn canonical_name(name: &str) -> Result<Cow<'static, str>, SqlError> {
+        find(name).map(|it| it.name.into()).or_else(|| custom(name)).ok_or_else(|| unknown(name))
+    }
+
+    /// The names and values of the settings that an application has defined.
+    pub(crate) fn custom(&self) -> impl Iterator<Item = (&str, &str)> {
+        let names = self.initial.keys().filter(|name| matches!(name, Cow::Owned(_)));
+        names.map(|name| (name.as_ref(), self.given(name).unwrap_or_default()))
     }
 
     fn value<'s>(&'s self, setting: &'s Setting) -> &'s str {
@@ -451,20 +150,30 @@ impl Settings {
         value: &str,
         local: bool,
     ) -> Result<Option<(String, String)>, SqlError> {
-        let setting = find(name).ok_or_else(|| unknown(name))?;
+        let Some(setting) = find(name) else {
+            let name = Self::canonical_name(name)?;
+            // As in PostgreSQL, it is empty from now on whenever it has no value.
+            self.initial.entry(name.clone()).or_default();
+            self.store(name, value.to_owned(), local);
+            return Ok(None);
+        };
         if matches!(setting.kind, Kind::ReadOnly) {
             let message = format!("parameter \"{}\" cannot be changed", setting.name);
             return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }
         let value = normalized(setting, value, self.value(setting))?;
         self.check_protocol(setting, &value)?;
-        if local {
-            self.local.insert(setting.name, value.clone());
-        } else {
-            self.local.remove(setting.name);
-            self.changed.insert(setting.name, value.clone());
-        }
+        self.store(setting.name.into(), value.clone(), local);
         Ok(setting.reported.then(|| (setting.name.to_owned(), value)))
+    }
+
+    fn store(&mut self, name: Name, value: String, local: bool) {
+        if local {
+            self.local.insert(name, value);
+        } else {
+            self.local.remove(&name);
+            self.changed.insert(name, value);
+        }
     }
 
     /// Some protocols need every transaction of the cluster to take part.
@@ -484,9 +193,13 @@ impl Settings {
     /// # Errors
     /// `42704` for an unknown name.
     pub(crate) fn reset(&mut self, name: &str) -> Result<Option<(String, String)>, SqlError> {
-        let setting = find(name).ok_or_else(|| unknown(name))?;
-        let changed = self.local.remove(setting.name).is_some();
-        let changed = self.changed.remove(setting.name).is_some() || changed;
+        let name = Self::canonical_name(name)?;
+        let changed = self.local.remove(&name).is_some();
+        let changed = self.changed.remove(&name).is_some() || changed;
+        let Some(setting) = find(&name) else {
+            self.initial.entry(name).or_default();
+            return Ok(None);
+        };
         let report = changed && setting.reported;
         Ok(report.then(|| (setting.name.to_owned(), self.value(setting).to_owned())))
     }
@@ -499,7 +212,7 @@ impl Settings {
     /// Sets `is_superuser`, and returns what the client has to be told.
     pub(crate) fn set_superuser(&mut self, is_superuser: bool) -> Option<(String, String)> {
         (!is_superuser).then(|| {
-            self.initial.insert("is_superuser", "off".to_owned());
+            self.initial.insert("is_superuser".into(), "off".to_owned());
             ("is_superuser".to_owned(), "off".to_owned())
         })
     }
@@ -510,10 +223,10 @@ impl Settings {
             .changed
             .keys()
             .chain(self.local.keys())
-            .copied()
             .filter(|name| *name != "role")
+            .cloned()
             .collect();
-        changed.into_iter().filter_map(|name| self.reset(name).ok().flatten()).collect()
+        changed.into_iter().filter_map(|name| self.reset(&name).ok().flatten()).collect()
     }
 
     /// Name, value and description of every setting.
@@ -598,6 +311,17 @@ impl Settings {
 
 fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name.eq_ignore_ascii_case(name))
+}
+
+/// The name of an application's own setting, such as `app.tenant`.
+fn custom(name: &str) -> Option<Name> {
+    let name = name.to_lowercase();
+    let is_word = |part: &str| {
+        part.starts_with(|c: char| c.is_alphabetic() || c == '_')
+            && part.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '$'))
+    };
+    let is_free = !matches!(name.split_once('.')?.0, "meridian" | "plpgsql");
+    (is_free && name.split('.').all(is_word)).then(|| name.into())
 }
 
 fn unknown(name: &str) -> SqlError {
