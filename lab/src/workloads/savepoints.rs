@@ -91,14 +91,15 @@ impl Savepoints {
             Statement::Write(key) | Statement::UndoneWrite(key) => {
                 let value = self.next_value.fetch_add(1, Ordering::Relaxed);
                 let update = format!("UPDATE savepoints SET v = {value} WHERE k = {key}");
-                // A third of the writes are in a handler, which has undone a deletion.
-                let sql = if value.is_multiple_of(3) {
-                    format!(
+                let sql = match value % 5 {
+                    // In a handler, which has undone a deletion.
+                    0 => format!(
                         "DO $$ BEGIN DELETE FROM savepoints WHERE k = {key}; RAISE 'undo'; \
                          EXCEPTION WHEN raise_exception THEN {update}; END $$"
-                    )
-                } else {
-                    update
+                    ),
+                    // In a BEFORE or an AFTER trigger.
+                    1 | 2 => format!("INSERT INTO savepoint_requests VALUES ({value}, {key})"),
+                    _ => update,
                 };
                 client.execute(&sql).await?;
                 Ok(matches!(statement, Statement::Write(_)).then_some(Step::Write(key, value)))
@@ -125,9 +126,21 @@ impl Workload for Savepoints {
 
     fn schema(&self) -> Vec<String> {
         let rows: Vec<_> = (0..self.rows).map(|key| format!("({key}, {INITIAL})")).collect();
+        let trigger = |timing: &str, remainder: u8| {
+            format!(
+                "CREATE OR REPLACE TRIGGER write_{remainder} {timing} INSERT ON savepoint_requests \
+                 FOR EACH ROW WHEN (NEW.v % 5 = {remainder}) EXECUTE FUNCTION savepoint_write()"
+            )
+        };
         vec![
             "CREATE TABLE savepoints (k int PRIMARY KEY, v bigint NOT NULL)".to_owned(),
             format!("INSERT INTO savepoints VALUES {}", rows.join(", ")),
+            "CREATE TABLE savepoint_requests (v bigint PRIMARY KEY, k int)".to_owned(),
+            "CREATE OR REPLACE FUNCTION savepoint_write() RETURNS trigger LANGUAGE plpgsql AS $$ \
+             BEGIN UPDATE savepoints SET v = NEW.v WHERE k = NEW.k; RETURN NEW; END $$"
+                .to_owned(),
+            trigger("BEFORE", 1),
+            trigger("AFTER", 2),
         ]
     }
 
