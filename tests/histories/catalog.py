@@ -75,7 +75,8 @@ SOURCES = {
     ),
     "pg_proc": Source(
         "proname, pronamespace, proowner, proacl, prosrc",
-        f"oid {USER_OID}",
+        # Only PostgreSQL lists the functions of extensions, which are written in C.
+        f"oid {USER_OID} AND probin IS NULL",
         "FUNCTION|PROCEDURE",
         "DROP SCHEMA",
     ),

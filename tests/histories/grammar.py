@@ -191,6 +191,7 @@ KINDS = (
         "tables",
         "change",
         "CREATE TABLE <table> AS SELECT k, a, b FROM <other table>",
+        "CREATE TABLE <table> (LIKE <other table>[| INCLUDING DEFAULTS INCLUDING CONSTRAINTS])",
     ),
     kind("drop_table", "tables", "change", "DROP TABLE <if_exists><table><cascade>"),
     kind("rename_table", "tables", "change", "<alter> RENAME TO <new table>"),
@@ -267,6 +268,7 @@ KINDS = (
         "change",
         "ALTER TABLE <other table> ADD CONSTRAINT fk2 FOREIGN KEY (b) <references>"
         " DEFERRABLE INITIALLY DEFERRED",
+        "ALTER TABLE <table> ALTER CONSTRAINT fk[1|2] [NOT DEFERRABLE|DEFERRABLE INITIALLY DEFERRED]",
     ),
     kind("drop_foreign_key", "foreign_keys", "change", "<alter> DROP CONSTRAINT fk[1|2]"),
     kind(
@@ -383,6 +385,20 @@ KINDS = (
         "write",
         "INSERT INTO <table> (k, e) VALUES (<key>, '[<value>|<old_label>]')",
     ),
+    kind(
+        "alter_domain",
+        "types",
+        "change",
+        "ALTER DOMAIN <domain> ADD CONSTRAINT <constraint> CHECK (VALUE <> <value>)",
+        "ALTER DOMAIN <domain> [DROP CONSTRAINT <constraint>|[SET|DROP] NOT NULL|SET DEFAULT <n>]",
+    ),
+    kind(
+        "extension",
+        "types",
+        "change",
+        "[CREATE EXTENSION <if_not_exists>pgcrypto SCHEMA public|DROP EXTENSION pgcrypto]",
+    ),
+    kind("call_extension", "types", "read", "SELECT public.digest('<n>', 'md5')"),
     kind("add_value", "types", "change", "ALTER TYPE <enum> ADD VALUE <if_not_exists>'<label>'"),
     kind(
         "rename_type",

@@ -55,7 +55,7 @@ impl Column {
         if chance.one_in(4) {
             declaration += &format!(" DEFAULT {}", quoted(of.value(chance)));
         }
-        let unique = ["int", "text", "float8"].contains(&kind) && chance.one_in(6);
+        let unique = ["int", "text", "float8", "numeric"].contains(&kind) && chance.one_in(6);
         if unique {
             declaration += " UNIQUE";
         }

@@ -52,12 +52,12 @@ pub const TYPES: &[Type] = &[
     of("real", "real", 700, &["real"], "1.5|0|-0|2|0.1|NaN|Infinity"),
     of("char", "char(3)", 1042, &["char(3)"], "a|b|a |Abc||12"),
     of("date", "date", 1082, &["date"], "2024-02-29|2023-12-31|1970-01-01|02/03/2024|infinity"),
-    of("time", "time", 1083, &["time"], "01:02:03|00:00:00|12:00:00|23:59:59.999999"),
+    of("time", "time", 1083, &["time", "time(2)"], "01:02:03|00:00:00|12:00:00|23:59:59.999999"),
     of(
         "timestamp",
         "timestamp",
         1114,
-        &["timestamp"],
+        &["timestamp", "timestamp(3)"],
         "2024-02-29 12:34:56|2023-12-31 23:59:59.999999|1969-07-20 20:17:40|2024-02-29|\
          2024-03-10 02:30|-infinity",
     ),
@@ -65,7 +65,7 @@ pub const TYPES: &[Type] = &[
         "timestamptz",
         "timestamptz",
         1184,
-        &["timestamptz"],
+        &["timestamptz", "timestamptz(0)"],
         "2024-03-31 01:30:00+00|2023-12-31 23:59:59.5-08|2000-01-01 00:00:00+00|\
          2024-11-03 05:30:00+00|2024-06-01 12:00|infinity",
     ),
@@ -73,7 +73,7 @@ pub const TYPES: &[Type] = &[
         "interval",
         "interval",
         1186,
-        &["interval"],
+        &["interval", "interval(0)"],
         "1 day|01:30:00|24 hours|1 mon|30 days|0|-3 days|2 years 3 mons 4 days 05:06:07.8",
     ),
     of(

@@ -15,6 +15,12 @@ const FUNCTIONS: &[(Kind, &str, &str)] = &[
     ("ints", "VOLATILE LANGUAGE sql", "SELECT x"),
     ("date", "LANGUAGE plpgsql", "BEGIN PERFORM 1 / 0; EXCEPTION WHEN OTHERS THEN RETURN x; END"),
     (
+        "smallint",
+        "LANGUAGE plpgsql",
+        "DECLARE a smallint[]; BEGIN a[-1] := x; RETURN a[array_lower(a, 1) + 0]; END",
+    ),
+    ("float8", "LANGUAGE sql", "SELECT (ROW(x, 1)::measure).value"),
+    (
         "interval",
         "LANGUAGE plpgsql",
         "DECLARE r record; BEGIN EXECUTE $$SELECT $1 AS v$$ INTO r USING x; RETURN r.v; END",
@@ -52,7 +58,15 @@ pub fn definitions() -> Vec<String> {
              STABLE LANGUAGE plpgsql AS 'BEGIN RETURN NEXT; RETURN QUERY SELECT 1, x; END'"
         )
     });
-    functions.chain(sets).chain(domains).chain(counter).collect()
+    let composite = ["DROP TYPE IF EXISTS measure", "CREATE TYPE measure AS (value float8, n int)"];
+    composite
+        .map(String::from)
+        .into_iter()
+        .chain(functions)
+        .chain(sets)
+        .chain(domains)
+        .chain(counter)
+        .collect()
 }
 
 impl Author<'_> {
