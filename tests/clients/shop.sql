@@ -40,8 +40,8 @@ BEGIN
 END $$;
 CREATE TRIGGER paid AFTER UPDATE OF state ON purchase FOR EACH ROW
   WHEN (NEW.state = 'paid'::state) EXECUTE FUNCTION audit.record('it''s paid: ');
-CREATE TRIGGER idle AFTER INSERT ON customer EXECUTE FUNCTION audit.record();
-ALTER TABLE customer DISABLE TRIGGER idle;
+CREATE TRIGGER idle AFTER INSERT ON purchase EXECUTE FUNCTION audit.record();
+ALTER TABLE purchase DISABLE TRIGGER idle;
 COMMENT ON TABLE customer IS 'People who buy';
 COMMENT ON COLUMN purchase.price IS 'Without tax';
 GRANT SELECT ON customer TO PUBLIC;
