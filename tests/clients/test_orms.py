@@ -91,7 +91,8 @@ async function use(source) {
   });
   await users.upsert({ email: ann.email, role: "writer" }, ["email"]);
   const where = { title: ILike("hel%") };
-  const [[post], count] = await posts.findAndCount({ where, relations: ["author", "tags"], take: 5 });
+  const relations = ["author", "tags"];
+  const [[post], count] = await posts.findAndCount({ where, relations, take: 5 });
   await users.softDelete(ann.id);
   const { price, words, version, author, tags } = post;
   console.log(count, price, words[0], version, author.role, tags[0].name, await users.count());

@@ -268,7 +268,8 @@ KINDS = (
         "change",
         "ALTER TABLE <other table> ADD CONSTRAINT fk2 FOREIGN KEY (b) <references>"
         " DEFERRABLE INITIALLY DEFERRED",
-        "ALTER TABLE <table> ALTER CONSTRAINT fk[1|2] [NOT DEFERRABLE|DEFERRABLE INITIALLY DEFERRED]",
+        "ALTER TABLE <table> ALTER CONSTRAINT fk[1|2]"
+        " [NOT DEFERRABLE|DEFERRABLE INITIALLY DEFERRED]",
     ),
     kind("drop_foreign_key", "foreign_keys", "change", "<alter> DROP CONSTRAINT fk[1|2]"),
     kind(
