@@ -68,15 +68,26 @@ pub(super) struct Block {
     increment: i64,
     /// How large the next one will be.
     size: u64,
+    /// The version of the position that its reservation wrote.
+    version: Version,
 }
 
+/// The commit timestamp of a stored position. The position of an uncommitted restart has none.
+type Version = Option<Timestamp>;
+
 impl Block {
-    /// The last value that was handed out, if no block was reserved after this one.
-    fn last_used(&self, sequence: &SequenceInfo, stored: Position) -> Option<i64> {
+    /// The last value that was handed out, if the position has not changed since the reservation.
+    /// Equal values do not prove that: after `setval` or RESTART, another block can have the same end.
+    fn last_used(
+        &self,
+        sequence: &SequenceInfo,
+        stored: Position,
+        version: Version,
+    ) -> Option<i64> {
         let used = self.next.checked_sub(self.increment)?;
         let end = i64::try_from(self.left).ok()?.checked_mul(self.increment)?.checked_add(used)?;
-        (stored.taken && end == stored.last && (sequence.min..=sequence.max).contains(&used))
-            .then_some(used)
+        let is_latest = self.version == version && stored.taken && end == stored.last;
+        (is_latest && (sequence.min..=sequence.max).contains(&used)).then_some(used)
     }
 }
 
@@ -96,20 +107,20 @@ impl Sequences {
         self.restarts.lock().unwrap_or_else(PoisonError::into_inner).get(&generation)?.upgrade()
     }
 
-    /// Changes the position of a sequence.
+    /// Changes the position of a sequence, and returns its new version.
     async fn change(
         &self,
         tablets: &dyn Tablets,
         caller: Caller,
         (sequence, generation): (u64, u64),
-        mut to: impl FnMut(Option<Position>) -> Result<Position, SqlError> + Send,
-    ) -> Result<(), SqlError> {
+        mut to: impl FnMut(Option<Position>, Version) -> Result<Position, SqlError> + Send,
+    ) -> Result<Version, SqlError> {
         let Some(restart) = self.restart_of(generation) else {
-            return change_stored(tablets, caller, sequence, to).await;
+            return change_stored(tablets, caller, sequence, to).await.map(Some);
         };
         let mut position = restart.position();
-        *position = to(Some(*position))?;
-        Ok(())
+        *position = to(Some(*position), None)?;
+        Ok(None)
     }
 
     /// How far a sequence has come. If the latest block is this engine's, its unused values do not count.
@@ -118,17 +129,17 @@ impl Sequences {
         tablets: &dyn Tablets,
         (sequence, generation): (&SequenceInfo, u64),
     ) -> Result<Position, SqlError> {
-        let stored = match self.restart_of(generation) {
-            Some(restart) => *restart.position(),
+        let (stored, version) = match self.restart_of(generation) {
+            Some(restart) => (*restart.position(), None),
             None => match read_row(tablets, position_key(sequence.id)?).await? {
-                Some(row) => position(&row.key, &row.value)?,
+                Some(row) => (position(&row.key, &row.value)?, Some(row.ts)),
                 None => return Ok(Position { last: sequence.start, taken: false }),
             },
         };
         let used = self
             .lock()
             .get(&(sequence.id, generation))
-            .and_then(|it| it.last_used(sequence, stored));
+            .and_then(|it| it.last_used(sequence, stored, version));
         Ok(Position { last: used.unwrap_or(stored.last), ..stored })
     }
 
@@ -149,13 +160,13 @@ impl Sequences {
         if let Some(node) = tablets.node() {
             blocks.extend(sequence_service::recall_blocks(node, key).await);
         }
-        self.change(tablets, caller, key, |stored| {
+        self.change(tablets, caller, key, |stored, version| {
             let stored = stored.unwrap_or(Position { last: sequence.start, taken: false });
-            // Only the first attempt returns values: after an unknown outcome, they may be in use again.
-            let used = blocks.drain(..).find_map(|block| block.last_used(sequence, stored));
+            let used = blocks.iter().find_map(|block| block.last_used(sequence, stored, version));
             Ok(Position { last: used.unwrap_or(stored.last), ..stored })
         })
         .await
+        .map(drop)
     }
 
     /// So many numbers, or as many as are there.
@@ -186,17 +197,20 @@ impl Sequences {
         let size = self.lock().get(&key).map_or(BLOCK.0, |block| block.size);
         let wanted = count.max(size).max(sequence.cache.unsigned_abs());
         let mut block = None;
-        self.change(tablets, caller, key, |position| {
-            let (next, left) = next_block(sequence, position, wanted)?;
-            let steps = i64::try_from(left - 1).unwrap_or(i64::MAX);
-            // The last one fits, however it is come by.
-            let last = next.wrapping_add(steps.wrapping_mul(sequence.increment));
-            let increment = sequence.increment;
-            block = Some(Block { next, left, increment, size: (wanted * 2).min(BLOCK.1) });
-            Ok(Position { last, taken: true })
-        })
-        .await?;
+        let version = self
+            .change(tablets, caller, key, |position, _| {
+                let (next, left) = next_block(sequence, position, wanted)?;
+                let steps = i64::try_from(left - 1).unwrap_or(i64::MAX);
+                // The last one fits, however it is come by.
+                let last = next.wrapping_add(steps.wrapping_mul(sequence.increment));
+                let increment = sequence.increment;
+                let size = (wanted * 2).min(BLOCK.1);
+                block = Some(Block { next, left, increment, size, version: None });
+                Ok(Position { last, taken: true })
+            })
+            .await?;
         let Some(mut block) = block else { return Ok(()) };
+        block.version = version;
         // A restart may be rolled back, and then the earlier generation goes on with its block.
         let is_restart = self.restart_of(generation).is_some();
         let mut blocks = self.lock();
@@ -260,8 +274,8 @@ async fn change_stored(
     tablets: &dyn Tablets,
     Caller { protocol, wait, mut age }: Caller,
     sequence: u64,
-    mut to: impl FnMut(Option<Position>) -> Result<Position, SqlError> + Send,
-) -> Result<(), SqlError> {
+    mut to: impl FnMut(Option<Position>, Version) -> Result<Position, SqlError> + Send,
+) -> Result<Timestamp, SqlError> {
     let mut again = Backoff::new(tablets);
     loop {
         let txn = tablets.begin(age, protocol, Timestamp::MIN);
@@ -270,15 +284,16 @@ async fn change_stored(
         let changed = match txn.get(vec![position_key(sequence)?], Mode::Update, wait).await {
             Ok(rows) => {
                 let row = rows.into_iter().flatten().next();
+                let version = row.as_ref().map(|row| row.ts);
                 let now = row.map(|row| position(&row.key, &row.value)).transpose()?;
-                let (key, value) = position_row(sequence, to(now)?)?;
+                let (key, value) = position_row(sequence, to(now, version)?)?;
                 txn.put(key, value);
-                txn.commit().await.map(drop)
+                txn.commit().await
             }
             Err(error) => Err(error),
         };
         match changed {
-            Ok(()) => return Ok(()),
+            Ok(at) => return Ok(at),
             // Values that were never handed out may be lost.
             Err(TxnError::Conflict | TxnError::Unknown { .. }) if again.pause().await => {}
             Err(error) => return Err(txn_error(&error)),
@@ -402,7 +417,7 @@ impl Numbers {
             return Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
         self.shared
-            .change(tablets, caller, (sequence.id, generation), |_| Ok(Position { last, taken }))
+            .change(tablets, caller, (sequence.id, generation), |_, _| Ok(Position { last, taken }))
             .await?;
         self.shared.lock().remove(&(sequence.id, generation));
         self.forget_taken();
