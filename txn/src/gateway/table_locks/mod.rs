@@ -124,13 +124,13 @@ impl TableLocks {
     async fn acquire(&self, node: &Node, claim: &Claim, wait: Wait) -> Result<bool> {
         let mut nodes = if claim.mode.is_weak() { Vec::new() } else { node.roster.peers() };
         nodes.push(node.id());
-        if self.ask_all(node, &mut nodes, claim, Step::Try).await? {
+        if self.ask_all(node, &mut nodes, claim, Step::Try, wait).await? {
             return Ok(false);
         }
         let (_awaiting, _span) = (self.session.await_table(nodes.clone()), Span::of(Cause::Lock));
         let granted = async {
-            while !(self.ask_all(node, &mut nodes, claim, Step::Wait).await?
-                && self.ask_all(node, &mut nodes, claim, Step::Try).await?)
+            while !(self.ask_all(node, &mut nodes, claim, Step::Wait, wait).await?
+                && self.ask_all(node, &mut nodes, claim, Step::Try, wait).await?)
             {}
             Ok(true)
         };
@@ -150,13 +150,16 @@ impl TableLocks {
         nodes: &mut Vec<NodeId>,
         claim: &Claim,
         step: Step,
+        wait: Wait,
     ) -> Result<bool> {
+        // A request with NOWAIT is in no cycle of waits.
+        let waits = !matches!(wait, Wait::For(Duration::ZERO));
         let ask = |peer| async move { (peer, ask(node, peer, claim, step).await) };
         let mut pending: FuturesUnordered<_> = nodes.iter().copied().map(ask).collect();
         let mut is_free = true;
         while let Some((peer, answer)) = pending.next().await {
             match answer {
-                Some(Answer::Deadlock(cycle)) => {
+                Some(Answer::Deadlock(cycle)) if waits => {
                     self.session.set_conflict(ConflictCause::Deadlock(cycle));
                     return Err(TxnError::Conflict);
                 }
