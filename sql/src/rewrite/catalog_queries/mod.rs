@@ -15,6 +15,7 @@
 //! | `ARRAY(SELECT x ...)` | `(SELECT array_agg(x) ...)`, empty for NULL |
 //! | `x = ANY('{a,b}')`, `x <> ALL('{a,b}')` | `x IN ('a', 'b')`, `x NOT IN ('a', 'b')` |
 //! | `x LIKE y ESCAPE '/'` | `x LIKE like_escape(y, '/')` |
+//! | `x IN (SELECT pg_partition_ancestors(y) UNION ALL VALUES (z))` | `x IN (z)`: no table is partitioned |
 //! | a correlated subquery that doesn't aggregate, an EXISTS in the select list | see [`subqueries`] |
 
 mod arrays;
@@ -25,11 +26,13 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, Expr, FunctionArguments, Ident, ObjectName, Query, Select, SelectItem,
-    TableFactor, Value, VisitorMut,
+    SetExpr, SetOperator, TableFactor, Value, VisitorMut,
 };
 use meridian_sql_parser::walk::{WalkMut, visit_expressions_mut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError};
+
+use crate::system::pg_catalog::definition;
 
 /// Rewrites a query in place.
 ///
@@ -75,6 +78,11 @@ struct Dialect;
 
 impl VisitorMut for Dialect {
     type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        without_ancestors(expr);
+        ControlFlow::Continue(())
+    }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         subqueries::drop_what_never_runs(select);
@@ -147,6 +155,22 @@ impl VisitorMut for Dialect {
     }
 }
 
+/// No table is partitioned, so none has ancestors: psql asks for them where it asks for what refers
+/// to a table.
+fn without_ancestors(expr: &mut Expr) {
+    if let Expr::InSubquery { expr: inner, subquery, negated } = expr
+        && let SetExpr::SetOperation { op: SetOperator::Union, left, right, .. } =
+            subquery.body.as_mut()
+        && let (SetExpr::Select(select), SetExpr::Values(values)) = (left.as_ref(), right.as_mut())
+        && let [SelectItem::UnnamedExpr(Expr::Function(function))] = select.projection.as_slice()
+        && catalog_name(&function.name).as_deref() == Some("pg_partition_ancestors")
+    {
+        let list = values.rows.iter_mut().flat_map(|row| std::mem::take(&mut row.content));
+        let (list, negated) = (list.collect(), *negated);
+        *expr = Expr::InList { expr: Box::new(build::take(inner)), list, negated };
+    }
+}
+
 fn is_backslash(escape: &ast::ValueWithSpan) -> bool {
     matches!(&escape.value, Value::SingleQuotedString(text) if text == "\\")
 }
@@ -170,11 +194,16 @@ fn binary(left: &mut Expr, op: &mut BinaryOperator, right: &mut Expr) {
             show_name(left);
             show_name(right);
         }
-        BinaryOperator::Eq | BinaryOperator::NotEq
-            if is_call(left, "regtypein") || is_call(right, "regtypein") =>
-        {
-            as_object_id(left);
-            as_object_id(right);
+        BinaryOperator::Eq | BinaryOperator::NotEq => {
+            if is_call(left, "regtypein") || is_call(right, "regtypein") {
+                as_object_id(left);
+                as_object_id(right);
+            }
+            if is_array_column(left)
+                && let Some(array) = build::array_literal(right)
+            {
+                *right = array;
+            }
         }
         _ => {}
     }
@@ -203,6 +232,17 @@ fn operator(symbol: &str) -> Option<BinaryOperator> {
         "%" => BinaryOperator::Modulo,
         "||" => BinaryOperator::StringConcat,
         _ => return None,
+    })
+}
+
+/// Whether the expression is named like an array in the catalogs, as `polroles` is.
+fn is_array_column(expr: &Expr) -> bool {
+    let Some(name) = build::column_name(expr) else { return false };
+    definition::all().any(|relation| {
+        relation
+            .columns
+            .iter()
+            .any(|column| column.name == name && column.type_name.ends_with("[]"))
     })
 }
 
