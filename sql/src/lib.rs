@@ -20,6 +20,8 @@ mod error_mapping;
 mod exec;
 mod explain;
 mod expr;
+mod expression_text;
+mod extension_names;
 mod outcome;
 mod plan;
 mod plpgsql;

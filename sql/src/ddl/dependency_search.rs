@@ -16,8 +16,8 @@ use meridian_sql_types::PgType;
 use super::dependents::Thing;
 use super::stored_text::of_index;
 use crate::bind::defaults::next_of;
+use crate::extension_names::providing;
 use crate::plan::Scope;
-use crate::plan::extensions::providing;
 use crate::sequence_references;
 
 /// The views that have a cast to a type.

@@ -7,7 +7,7 @@ use meridian_sql_catalog::{CatalogSnapshot, ComputedIndex};
 use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
 use meridian_sql_parser::{build, fold, quote_identifier};
 
-use crate::plan::frozen::expression_text;
+use crate::expression_text::expression_text;
 
 pub(super) fn has_column(expr: &ast::Expr, column: &str) -> bool {
     let found = visit_expressions(expr, |expr| match build::column_name(expr) {

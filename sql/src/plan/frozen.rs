@@ -14,10 +14,12 @@ use meridian_sql_parser::build;
 use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
 use meridian_sql_types::{BaseType, PgType, SqlError, text};
 
+use super::Scope;
 use super::analyze::cast;
-use super::{Scope, extensions};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
+use crate::expression_text::expression_text;
+use crate::extension_names;
 use crate::tree::Tree;
 
 impl Scope {
@@ -100,7 +102,7 @@ impl Scope {
                     }
                 }
                 ast::Expr::Function(call) => {
-                    extensions::resolve(&self.snapshot, &self.search_path, &mut call.name);
+                    extension_names::resolve(&self.snapshot, &self.search_path, &mut call.name);
                 }
                 _ => {}
             }
@@ -175,23 +177,6 @@ impl Scope {
             }
         }
     }
-}
-
-/// The text of an expression. sqlparser does not escape a double quote
-/// in a name if it follows another one or a backslash, but leaves escaped ones as they are.
-pub(crate) fn expression_text(mut expr: ast::Expr) -> String {
-    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
-        let names = match expr {
-            ast::Expr::Identifier(name) => std::slice::from_mut(name),
-            ast::Expr::CompoundIdentifier(path) => path.as_mut_slice(),
-            _ => &mut [],
-        };
-        for name in names.iter_mut().filter(|it| it.quote_style.is_some()) {
-            name.value = name.value.replace('"', "\"\"");
-        }
-        ControlFlow::Continue(())
-    });
-    expr.to_string()
 }
 
 /// `timestamptz` comes first, because constants of the other types can be converted to it.

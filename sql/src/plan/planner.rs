@@ -41,9 +41,10 @@ use super::cte::{materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::optimizer::simplify::simplify;
 use super::scope::{Scope, undefined_table};
-use super::{decorrelate, domains, extensions, object_names, row_casts, type_of, user_objects};
+use super::{decorrelate, domains, object_names, row_casts, type_of, user_objects};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
+use crate::extension_names;
 use crate::plan;
 use crate::rewrite::dialect::rewrite_expression;
 use crate::rewrite::{join_using, resolve_names};
@@ -371,7 +372,7 @@ impl ContextProvider for Scope {
         if found.is_some() && !functions::is_foreign(name) {
             return found.cloned();
         }
-        if let Some(own) = name.strip_prefix(extensions::PREFIX)
+        if let Some(own) = name.strip_prefix(extension_names::PREFIX)
             && functions::extensions::with_function(own).is_some()
         {
             return self.session.scalar_functions().get(own).cloned();

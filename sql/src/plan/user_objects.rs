@@ -13,9 +13,10 @@ use meridian_sql_parser::walk::{WalkMut, visit_expressions_mut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError};
 
-use super::{Scope, domains, extensions, function_calls, row_casts};
+use super::{Scope, domains, function_calls, row_casts};
 use crate::expr::Routine;
 use crate::expr::routine::{CURRENT_SETTING, USER_FUNCTION};
+use crate::extension_names;
 use crate::rewrite::dialect::without_precision;
 
 /// The type that a parsed type names; for a domain, its base type.
@@ -191,7 +192,7 @@ impl VisitorMut for Resolver<'_> {
                 }
             }
             Expr::Function(call) => {
-                if extensions::resolve(
+                if extension_names::resolve(
                     &self.scope.snapshot,
                     &self.scope.search_path,
                     &mut call.name,

@@ -28,7 +28,8 @@ use meridian_sql_catalog::codec::{self, KeyParts, whole_table};
 use meridian_sql_types::PgType;
 use meridian_storage::{KeyRange, Order, prefix_end};
 
-use crate::plan::analyze::comparison::is_key;
+/// The function that turns a value into the key by which it is compared.
+pub(crate) const COMPARISON_KEY: &str = "comparison_key";
 
 /// More ranges than this are read as one.
 pub(crate) const MAX_RANGES: usize = 4_096;
@@ -269,7 +270,7 @@ impl Search<'_> {
     /// A `numeric` column is compared without its scale, and has none in a key either.
     fn bare<'e>(&self, operand: &'e Expr) -> &'e Expr {
         if let Expr::ScalarFunction(call) = operand
-            && is_key(operand)
+            && call.name() == COMPARISON_KEY
             && let [inner @ Expr::Column(column)] = call.args.as_slice()
             && let Some(position) = self.table.position(&column.name)
             && self.table.columns[position].pg_type == PgType::UnboundedNumeric

@@ -255,7 +255,7 @@ pub(super) fn to_sort_keys(order: &mut [SortExpr], schema: &DFSchema) {
 }
 
 /// Whether an expression is a key already, as in the plan of a view.
-pub(crate) fn is_key(expr: &Expr) -> bool {
+pub(super) fn is_key(expr: &Expr) -> bool {
     match expr {
         Expr::Alias(alias) => is_key(&alias.expr),
         Expr::ScalarFunction(call) => {
@@ -279,7 +279,7 @@ pub(super) enum Kind {
 
 /// Each kind has a function for `jsonb`, which its arguments' Arrow type does not reveal.
 const NAMES: [(Kind, bool, &str); 8] = [
-    (Kind::Key, false, "comparison_key"),
+    (Kind::Key, false, crate::exec::scan::ranges::COMPARISON_KEY),
     (Kind::Key, true, "jsonb_comparison_key"),
     (Kind::Greatest, false, "greatest_by_key"),
     (Kind::Greatest, true, "jsonb_greatest"),

@@ -14,7 +14,7 @@ use meridian_storage::Order;
 
 use super::state::{CatalogState, Relation};
 use super::viewdef::Over;
-use crate::plan::extensions::PREFIX;
+use crate::extension_names::PREFIX;
 
 impl CatalogState {
     /// The expression that `pg_attrdef` has for a column: its own default, or its generation expression.

@@ -15,7 +15,7 @@ use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_expressions_mu
 use meridian_sql_parser::{build, fold, quote_identifier};
 
 use super::names::{added_columns, relation, source_named};
-use crate::plan::extensions::providing;
+use crate::extension_names::providing;
 use crate::system::pg_catalog::state::CatalogState;
 
 pub(super) fn query(world: &CatalogState, view: &ViewInfo) -> String {

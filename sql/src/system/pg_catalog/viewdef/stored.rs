@@ -8,7 +8,7 @@ use super::names::{Column, Level, Names, Range};
 use super::query::Reader;
 use super::text;
 use super::typed::Formats;
-use crate::plan::frozen::expression_text;
+use crate::expression_text::expression_text;
 use crate::system::pg_catalog::state::CatalogState;
 
 /// What the names in an expression stand for.

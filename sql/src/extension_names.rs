@@ -28,7 +28,7 @@ pub(crate) fn providing(
 }
 
 /// Resolves a name, and returns whether it is that of an extension's function.
-pub(super) fn resolve(catalog: &CatalogSnapshot, path: &[String], name: &mut ObjectName) -> bool {
+pub(crate) fn resolve(catalog: &CatalogSnapshot, path: &[String], name: &mut ObjectName) -> bool {
     let found = providing(catalog, path, name).and(split(name));
     let Some((_, function)) = found else { return false };
     if !function.starts_with(PREFIX) {
