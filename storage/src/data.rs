@@ -36,6 +36,7 @@
 //! the file grow.
 
 mod batch;
+mod deleted;
 mod estimate;
 mod file;
 mod insertion;
@@ -49,13 +50,14 @@ mod spool;
 mod tests;
 
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
 use meridian_truetime::events::StorageFile;
 use meridian_truetime::{Env, Timestamp};
 use redb::{Database, TableDefinition};
 
 pub use self::batch::WriteBatch;
+use self::deleted::{DeletedSpans, Span};
 use self::estimate::Sizes;
 use self::file::{DataFile, Layers};
 use self::merge::Entries;
@@ -217,7 +219,7 @@ impl DataStore {
     pub fn snapshot(&self) -> Result<DataSnapshot, StorageError> {
         let file = &self.shared.file;
         file.check()?;
-        Ok(DataSnapshot::new(file.layers(), &self.shared.sizes))
+        Ok(DataSnapshot::new(file, &self.shared.sizes))
     }
 
     /// An empty scratch file on the same disk; `None` if too many are in use.
@@ -273,11 +275,29 @@ pub struct DataSnapshot {
 struct Snapshot {
     layers: Layers,
     sizes: Arc<Sizes>,
+    /// The store's present layers, to which scans add the deleted spans that they find.
+    present: Weak<Mutex<Layers>>,
+    /// Versions at or above this timestamp may come from [`DataSnapshot::with`], and not be stored.
+    overlay_from: Timestamp,
 }
 
 impl DataSnapshot {
-    fn new(layers: Layers, sizes: &Arc<Sizes>) -> Self {
-        Self { inner: Arc::new(Snapshot { layers, sizes: Arc::clone(sizes) }) }
+    fn new(file: &DataFile, sizes: &Arc<Sizes>) -> Self {
+        let ((layers, present), sizes) = (file.layers(), Arc::clone(sizes));
+        Self { inner: Arc::new(Snapshot { layers, sizes, present, overlay_from: Timestamp::MAX }) }
+    }
+
+    fn deleted_spans(&self) -> &DeletedSpans {
+        &self.inner.layers.deleted
+    }
+
+    /// Lets later snapshots skip a span that holds only deleted rows in this one.
+    fn record_deleted(&self, span: Option<Span>) {
+        if let Some(span) = span
+            && let Some(present) = self.inner.present.upgrade()
+        {
+            file::lock(&present).add_deleted(span, &self.inner.layers);
+        }
     }
 
     /// This snapshot as it would be after a batch. The store is unchanged.
@@ -286,7 +306,14 @@ impl DataSnapshot {
     /// If the batch removes versions from a range.
     #[must_use]
     pub fn with(&self, batch: &WriteBatch) -> Self {
-        Self::new(self.inner.layers.with(batch), &self.inner.sizes)
+        let Snapshot { layers, sizes, present, overlay_from } = &*self.inner;
+        let inner = Snapshot {
+            layers: layers.with(batch),
+            sizes: Arc::clone(sizes),
+            present: Weak::clone(present),
+            overlay_from: batch.versions().map(|(_, ts)| ts).fold(*overlay_from, Timestamp::min),
+        };
+        Self { inner: Arc::new(inner) }
     }
 
     /// The first key of a range that has any version, be it a tombstone.

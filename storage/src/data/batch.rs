@@ -92,6 +92,20 @@ impl WriteBatch {
         self.failure.as_ref()
     }
 
+    /// The keys and timestamps of the versions that it adds.
+    pub(super) fn versions(&self) -> impl Iterator<Item = (&[u8], Timestamp)> {
+        self.changes.iter().filter_map(|change| match change {
+            Change::Put { key, ts, .. } => Some((key.as_slice(), *ts)),
+            _ => None,
+        })
+    }
+
+    /// The smallest range that contains all keys that it writes.
+    pub(super) fn written_range(&self) -> Option<KeyRange> {
+        let keys = || self.versions().map(|(key, _)| key);
+        Some(KeyRange::new(keys().min()?, KeyRange::point(keys().max()?).end))
+    }
+
     /// What the batch does to the sizes of ranges.
     pub(super) fn counted(&self) -> Counted {
         let mut counted = Counted::default();

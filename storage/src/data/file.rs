@@ -7,17 +7,20 @@
 //! Large batches and removals of ranges are *written through* instead: they go into the file at once,
 //! behind the contents of the memtable, so that the file always holds a prefix of the commits.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
+use meridian_truetime::Timestamp;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase};
 
 use super::batch::WriteBatch;
-use super::memtable::Memtable;
-use super::rowkey::RowKey;
+use super::deleted::{DeletedSpans, Span};
+use super::memtable::{Memtable, Position};
+use super::rowkey::{RowKey, encode};
 use super::{DATA_FILE, RECORDS, ROWS, failed};
 use crate::database::{OpenFile, catching_panics};
 use crate::error::StorageError;
 use crate::pages::PagedFile;
+use crate::range::KeyRange;
 
 /// A batch of this size is written through.
 const LARGE_BATCH: usize = 256 << 10;
@@ -37,14 +40,35 @@ pub(super) struct Layers {
     active: Memtable,
     frozen: Memtable,
     pub(super) stored: Arc<Stored>,
+    pub(super) deleted: DeletedSpans,
 }
 
 impl Layers {
     /// These layers with a batch on top that [removes no range](WriteBatch::removes_range).
     pub(super) fn with(&self, batch: &WriteBatch) -> Self {
         let mut layers = self.clone();
-        batch.add_to(&mut layers.active);
+        layers.add(batch);
         layers
+    }
+
+    fn add(&mut self, batch: &WriteBatch) {
+        batch.add_to(&mut self.active);
+        batch.versions().for_each(|(key, _)| self.deleted.remove_key(key));
+    }
+
+    /// Records a span that a scan has found in earlier layers, unless it may have been written since.
+    pub(super) fn add_deleted(&mut self, span: Span, scanned: &Self) {
+        let [start, end] =
+            [&span.start, &span.end].map(|key| Position(encode(key, Timestamp::MAX).into()));
+        let is_unchanged = Arc::ptr_eq(&self.stored, &scanned.stored)
+            && self.memtables().flat_map(|it| it.rows.range::<_, Position>(&start..&end)).all(
+                |(position, value)| {
+                    scanned.memtables().any(|it| it.rows.get(position) == Some(value))
+                },
+            );
+        if is_unchanged {
+            self.deleted.insert(span);
+        }
     }
 
     /// The memtables that hold anything, the newest first.
@@ -78,7 +102,7 @@ struct Volatile {
 #[derive(Debug)]
 pub(super) struct DataFile {
     /// Dropped before the database, which cannot close while its tables are open.
-    layers: Mutex<Layers>,
+    layers: Arc<Mutex<Layers>>,
     database: Database,
     pub(super) pages: PagedFile,
     /// Locked by whoever writes to the file.
@@ -86,7 +110,7 @@ pub(super) struct DataFile {
     stopped: OnceLock<StorageError>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -94,8 +118,8 @@ impl DataFile {
     pub(super) fn new(OpenFile { database, pages }: OpenFile) -> Result<Self, StorageError> {
         let stored = catching_panics(DATA_FILE, || Stored::open(&database).map_err(failed));
         let stored = stored.map_err(|error| pages.health().failure().unwrap_or(error))?;
-        let (active, frozen, volatile, stopped) = Default::default();
-        let layers = Mutex::new(Layers { active, frozen, stored });
+        let (active, frozen, deleted, volatile, stopped) = Default::default();
+        let layers = Arc::new(Mutex::new(Layers { active, frozen, stored, deleted }));
         Ok(Self { layers, database, pages, volatile, stopped })
     }
 
@@ -108,19 +132,20 @@ impl DataFile {
         self.pages.health().report_failure(cause);
     }
 
-    pub(super) fn layers(&self) -> Layers {
-        lock(&self.layers).clone()
+    /// A copy of the present layers, and a handle to the originals.
+    pub(super) fn layers(&self) -> (Layers, Weak<Mutex<Layers>>) {
+        (lock(&self.layers).clone(), Arc::downgrade(&self.layers))
     }
 
     /// Makes a batch visible. Returns whether a flush should be requested.
     pub(super) fn commit(&self, batch: WriteBatch) -> Result<bool, StorageError> {
         let bytes = batch.bytes();
         if bytes < LARGE_BATCH && !batch.removes_range() {
-            let active = &mut lock(&self.layers).active;
-            let before = active.bytes();
+            let mut layers = lock(&self.layers);
+            let before = layers.active.bytes();
             if before < MAX_MEMTABLE {
-                batch.add_to(active);
-                return Ok(before < FLUSH_MEMTABLE && active.bytes() >= FLUSH_MEMTABLE);
+                layers.add(&batch);
+                return Ok(before < FLUSH_MEMTABLE && layers.active.bytes() >= FLUSH_MEMTABLE);
             }
         }
         self.write_through(&mut std::iter::once(batch))
@@ -165,10 +190,13 @@ impl DataFile {
         batches: Option<Batches<'_>>,
     ) -> Result<(), StorageError> {
         self.check()?;
-        let written =
-            catching_panics(DATA_FILE, || self.try_write(frozen, batches).map_err(failed));
+        let mut ranges = Vec::new();
+        let written = catching_panics(DATA_FILE, || {
+            self.try_write(frozen, batches, &mut ranges).map_err(failed)
+        });
         let stored = written.inspect_err(|error| self.stop(error))?;
         let mut layers = lock(&self.layers);
+        ranges.iter().for_each(|range| layers.deleted.remove(range));
         let old =
             (std::mem::take(&mut layers.frozen), std::mem::replace(&mut layers.stored, stored));
         drop(layers);
@@ -176,10 +204,12 @@ impl DataFile {
         Ok(())
     }
 
+    /// Adds to `ranges` the keys that the batches write.
     fn try_write(
         &self,
         frozen: &Memtable,
         batches: Option<Batches<'_>>,
+        ranges: &mut Vec<KeyRange>,
     ) -> Result<Arc<Stored>, redb::Error> {
         let mut transaction = self.database.begin_write()?;
         frozen.write_to(&transaction)?;
@@ -189,6 +219,7 @@ impl DataFile {
                     if let Some(error) = batch.failure() {
                         return Err(std::io::Error::other(error.clone()).into());
                     }
+                    ranges.extend(batch.written_range());
                     batch.apply(&transaction)?;
                 }
                 transaction.set_durability(Durability::None)?;

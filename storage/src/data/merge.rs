@@ -14,6 +14,12 @@ use crate::error::StorageError;
 
 type StoredValue = Option<&'static [u8]>;
 
+#[cfg(test)]
+thread_local! {
+    /// How many entries this thread has asked for.
+    pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// One version of a row.
 pub(super) enum Entry {
     Stored(OwnedAccessGuard<RowKey>, OwnedAccessGuard<StoredValue>),
@@ -79,6 +85,8 @@ impl Entries {
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Entry>, StorageError> {
+        #[cfg(test)]
+        STEPS.set(STEPS.get() + 1);
         let stored = match self.peeked.take() {
             Some(entry) => Some(entry),
             None => self.next_stored()?,

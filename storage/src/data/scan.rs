@@ -7,6 +7,7 @@ use std::sync::Arc;
 use meridian_truetime::Timestamp;
 use redb::OwnedRange;
 
+use super::deleted::Run;
 use super::file::Layers;
 use super::memtable::Value;
 use super::merge::{Entries, Entry};
@@ -55,7 +56,27 @@ pub struct Scan {
     decided: bool,
     /// The first entry of the next key, met while the one before was decided.
     ahead: Option<Entry>,
+    run: Run,
     failed: bool,
+}
+
+/// What a scan finds under a key.
+enum Found {
+    Row(Timestamp, Vec<u8>),
+    /// The key's newest version is a tombstone with this timestamp.
+    Deleted(Timestamp),
+    /// The scan sees no row, but a later one may, here or under a key that was just passed.
+    Hidden,
+}
+
+impl Found {
+    fn of(ts: Timestamp, value: Option<&[u8]>, has_newer: bool) -> Self {
+        match value {
+            Some(value) => Self::Row(ts, value.to_vec()),
+            None if has_newer => Self::Hidden,
+            None => Self::Deleted(ts),
+        }
+    }
 }
 
 impl Scan {
@@ -76,17 +97,63 @@ impl Scan {
             key: Vec::new(),
             decided: false,
             ahead: None,
+            run: Run::new(direction),
             failed: false,
         })
     }
 
-    fn forward(&mut self) -> Result<Option<Row>, StorageError> {
-        let mut skipped = 0;
+    fn next_row(&mut self) -> Result<Option<Row>, StorageError> {
+        loop {
+            let found = match self.direction {
+                Direction::Forward => self.forward()?,
+                Direction::Backward => self.backward()?,
+            };
+            if let Some(Found::Deleted(ts)) = found
+                && ts < self.snapshot.inner.overlay_from
+            {
+                self.pass_deleted(ts)?;
+                continue;
+            }
+            self.snapshot.record_deleted(self.run.end(None));
+            match found {
+                Some(Found::Row(ts, value)) => {
+                    return Ok(Some(Row { key: self.key.clone(), ts, value }));
+                }
+                Some(Found::Deleted(_) | Found::Hidden) => {}
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Adds the current key to the run of deleted rows, or seeks past the span that contains it.
+    fn pass_deleted(&mut self, deleted_at: Timestamp) -> Result<(), StorageError> {
+        let Some(span) = self.snapshot.deleted_spans().containing(&self.key) else {
+            self.snapshot.record_deleted(self.run.add(&self.key, deleted_at));
+            return Ok(());
+        };
+        self.snapshot.record_deleted(self.run.end(Some(span)));
+        if span.since > self.at {
+            return Ok(());
+        }
+        self.run.begin_after(span);
+        let boundary = encode(span.boundaries(self.direction).1, Timestamp::MAX);
+        match self.direction {
+            Direction::Forward => self.bounds.0 = Bound::Included(boundary),
+            Direction::Backward => self.bounds.1 = Bound::Excluded(boundary),
+        }
+        self.ahead = None;
+        self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
+        Ok(())
+    }
+
+    fn forward(&mut self) -> Result<Option<Found>, StorageError> {
+        let (mut skipped, mut has_newer) = (0, false);
         loop {
             let Some(entry) = self.entries.next()? else { return Ok(None) };
             let (key, ts) = split(entry.position());
             let is_older = self.decided && key == self.key;
             if is_older || ts > self.at {
+                has_newer |= !is_older;
                 skipped += 1;
                 if skipped == PATIENCE {
                     // Behind the oldest version that the key can have, or to the one looked for.
@@ -100,63 +167,57 @@ impl Scan {
                 }
                 continue;
             }
-            skipped = 0;
             self.decided = true;
             self.key.clear();
             self.key.extend_from_slice(key);
-            if let Some(value) = entry.value() {
-                return Ok(Some(Row { key: self.key.clone(), ts, value: value.to_vec() }));
-            }
+            return Ok(Some(Found::of(ts, entry.value(), has_newer)));
         }
     }
 
-    fn backward(&mut self) -> Result<Option<Row>, StorageError> {
-        loop {
-            let first = match self.ahead.take() {
-                Some(entry) => entry,
-                None => match self.entries.next()? {
-                    Some(entry) => entry,
-                    None => return Ok(None),
-                },
-            };
-            self.key.clear();
-            self.key.extend_from_slice(split(first.position()).0);
-            if let Some((ts, value)) = self.decide_backward(first)? {
-                return Ok(Some(Row { key: self.key.clone(), ts, value }));
-            }
-        }
-    }
-
-    /// The row of the key whose oldest version is `entry`, if it exists at the timestamp.
-    fn decide_backward(
-        &mut self,
-        mut entry: Entry,
-    ) -> Result<Option<(Timestamp, Vec<u8>)>, StorageError> {
-        let mut newest = None;
-        let mut steps = 0;
-        loop {
+    /// Reads the versions of the next key, from the oldest on.
+    fn backward(&mut self) -> Result<Option<Found>, StorageError> {
+        let mut next = match self.ahead.take() {
+            None => self.entries.next()?,
+            ahead => ahead,
+        };
+        let Some(first) = &next else { return Ok(None) };
+        split(first.position()).0.clone_into(&mut self.key);
+        let (mut newest, mut has_newer, mut steps) = (None, false, 0);
+        while let Some(entry) = next {
             let (key, ts) = split(entry.position());
             if key != self.key {
                 self.ahead = Some(entry);
                 break;
             }
             if ts > self.at {
+                has_newer = true;
                 self.pass_key()?;
                 break;
             }
             steps += 1;
             if steps == PATIENCE {
                 self.pass_key()?;
-                let found = self.snapshot.get(&self.key, self.at)?;
-                return Ok(found.and_then(|found| Some((found.ts, found.value?))));
+                return self.look_up().map(Some);
             }
             newest = Some((ts, entry));
-            match self.entries.next()? {
-                Some(next) => entry = next,
-                None => break,
-            }
+            next = self.entries.next()?;
         }
-        Ok(newest.and_then(|(ts, value)| Some((ts, value.value()?.to_vec()))))
+        Ok(Some(
+            newest.map_or(Found::Hidden, |(ts, entry)| Found::of(ts, entry.value(), has_newer)),
+        ))
+    }
+
+    /// Finds the current key's version with a seek.
+    fn look_up(&self) -> Result<Found, StorageError> {
+        let Some(version) = self.snapshot.get(&self.key, self.at)? else {
+            return Ok(Found::Hidden);
+        };
+        Ok(match version.value {
+            Some(value) => Found::Row(version.ts, value),
+            None => {
+                Found::of(version.ts, None, self.snapshot.newest(&self.key)? > Some(version.ts))
+            }
+        })
     }
 
     /// Goes to the last entry before the newest version that the key can have.
@@ -174,10 +235,7 @@ impl Iterator for Scan {
         if self.failed {
             return None;
         }
-        let row = reading(|| match self.direction {
-            Direction::Forward => self.forward(),
-            Direction::Backward => self.backward(),
-        });
+        let row = reading(|| self.next_row());
         self.failed = row.is_err();
         row.transpose()
     }
@@ -202,6 +260,14 @@ pub(super) fn changed_between(
         }
         if ts > since {
             return Ok(true);
+        }
+        if entry.value().is_none()
+            && let Some(span) = snapshot.deleted_spans().containing(key)
+            && span.since <= since
+        {
+            bounds.0 = Bound::Included(encode(&span.end, Timestamp::MAX));
+            found = Entries::new(snapshot, &bounds, Direction::Forward)?;
+            continue;
         }
         if last.as_deref() != Some(key) {
             let buffer = last.get_or_insert_default();

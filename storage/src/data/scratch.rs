@@ -117,7 +117,7 @@ impl Scratch {
         if self.file.commit(batch)? {
             self.file.flush()?;
         }
-        Ok(DataSnapshot::new(self.file.layers(), &self.sizes))
+        Ok(DataSnapshot::new(&self.file, &self.sizes))
     }
 }
 

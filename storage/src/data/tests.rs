@@ -440,3 +440,86 @@ fn keys_of_many_versions_are_passed_in_both_directions() {
         }
     });
 }
+
+/// Steps that write runs of adjacent keys, most of them deletions, at times that are seconds apart.
+fn runs() -> impl Strategy<Value = Vec<Step>> {
+    let length = prop_oneof![1..3_u8, 16..90_u8];
+    (0..120_u8, length, 0..12_u64, prop::bool::weighted(0.3)).prop_map(
+        |(first, length, time, is_row)| {
+            let put = |key| Step::Put(vec![key], at(time * 700_000_000), is_row.then(|| vec![key]));
+            (first..first + length).map(put).collect()
+        },
+    )
+}
+
+proptest! {
+    /// Scans of old, new and overlaid snapshots record spans, between writes of every kind.
+    #[test]
+    fn skipping_deleted_spans_hides_no_row(
+        rounds in prop::collection::vec((runs(), 0..8_u8, 0..4_usize, 0..14_u64, 0..200_u8), 1..30),
+    ) {
+        in_virtual_time(|env, disk| async move {
+            let (store, mut model, mut past) = (open(&env, &disk), Model::new(), Vec::new());
+            for (steps, kind, age, time, start) in rounds {
+                let (mut batch, mut next) = (WriteBatch::new(), model.clone());
+                let collect = (kind == 0).then(|| Step::Collect(KeyRange::all(), at(time * 200_000_000)));
+                for step in steps.iter().chain(&collect) {
+                    add(&mut batch, step);
+                    apply(&mut next, step);
+                }
+                if kind == 1 {
+                    past.push((store.snapshot().unwrap().with(&batch), next));
+                } else {
+                    store.commit(batch).unwrap();
+                    model = next;
+                }
+                if kind == 2 {
+                    flush(&store).await.unwrap();
+                }
+                past.push((store.snapshot().unwrap(), model.clone()));
+                let (old, then) = &past[past.len().saturating_sub(age + 1)];
+                check(old, then, &[], &KeyRange::new([start], Some(vec![start.saturating_add(80)])), at(time * 700_000_000));
+                check(old, then, &[], &KeyRange::all(), Timestamp::MAX);
+                for time in [at(time * 700_000_000), Timestamp::MAX] {
+                    check(&store.snapshot().unwrap(), &model, &[], &KeyRange::all(), time);
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn the_head_of_a_queue_costs_the_same_after_many_deletions() {
+    for direction in [Direction::Forward, Direction::Backward] {
+        in_virtual_time(|env, disk| async move {
+            let store = open(&env, &disk);
+            let key =
+                |job: u64| if direction == Direction::Forward { job } else { !job }.to_be_bytes();
+            let time = |job: u64| at(job * 10_000_000);
+            let head = |at| {
+                merge::STEPS.set(0);
+                let mut scan =
+                    store.snapshot().unwrap().scan(&KeyRange::all(), at, direction).unwrap();
+                (scan.next().unwrap().unwrap().key, merge::STEPS.get())
+            };
+            for job in 1..=3_000 {
+                let mut batch = WriteBatch::new();
+                batch.put(key(job), time(job), Some(Vec::new()));
+                batch.put(key(job - 1), time(job), None);
+                store.commit(batch).unwrap();
+                if job % 700 == 0 {
+                    flush(&store).await.unwrap();
+                }
+                // The first scan steps over everything.
+                if job >= 2_000 {
+                    let (found, steps) = head(time(job));
+                    assert_eq!(found, key(job));
+                    assert!(steps < 50 || job == 2_000, "{steps} steps after {job} jobs");
+                }
+            }
+            let (found, steps) = head(time(2_950));
+            assert_eq!(found, key(2_950));
+            assert!(steps < 300, "{steps} steps for a snapshot that is half a second old");
+        });
+    }
+}
