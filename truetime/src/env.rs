@@ -117,6 +117,12 @@ pub trait Environment: Debug + Send + Sync {
         drop(self.work(work));
     }
 
+    /// The processor time that the node has used, divided by its number of cores. In real time it is
+    /// that of the whole process.
+    fn busy_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Whether a component may run a thread of its own beside the tasks and block in it. Not in
     /// virtual time, which would run away from the thread.
     fn may_block(&self) -> bool;

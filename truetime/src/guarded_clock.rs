@@ -138,18 +138,13 @@ impl TrueTime for GuardedClock {
 }
 
 /// Unlike `Instant`, this counts the time for which the machine was suspended.
-#[expect(unsafe_code, reason = "the standard library has no such clock")]
 fn time_since_boot() -> Moment {
     #[cfg(target_os = "linux")]
     const CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
     #[cfg(not(target_os = "linux"))]
     const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer is valid for the call, which cannot fail for these clocks.
-    unsafe { libc::clock_gettime(CLOCK, &raw mut time) };
-    let (seconds, nanos) = (time.tv_sec.try_into(), time.tv_nsec.try_into());
-    Moment::START.plus(Duration::new(seconds.unwrap_or_default(), nanos.unwrap_or_default()))
+    Moment::START.plus(crate::os_clock::read_clock(CLOCK))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod hybrid;
 pub mod interval;
 mod moment;
 pub mod mutants;
+mod os_clock;
 pub mod seeds;
 mod timer;
 pub mod timestamp;

@@ -107,7 +107,9 @@ impl Future for Sleep {
             queue.next_id
         });
         let before = queue.waiting.insert((deadline, id), context.waker().clone());
-        if queue.waiting.first_key_value().is_some_and(|(key, _)| *key == (deadline, id)) {
+        let is_first =
+            queue.waiting.first_key_value().is_some_and(|(key, _)| *key == (deadline, id));
+        if is_first && before.is_none() {
             shared.changed.notify_one();
         }
         // A waker may be the last that holds a task, and that may hold a timer.

@@ -29,6 +29,7 @@ use crate::events::{Event, Observer};
 use crate::failpoints::{Failpoints, Leader, Passed};
 use crate::gate::Gate;
 use crate::moment::Moment;
+use crate::os_clock::read_clock;
 use crate::timer::Timer;
 use crate::timestamp::{Timestamp, nanos};
 
@@ -203,6 +204,7 @@ impl World {
             gate: Arc::default(),
             cores: Mutex::new(vec![Moment::START; self.0.cost.cores.max(1)]),
             disk: Mutex::new(vec![Moment::START]),
+            busy_nanos: AtomicU64::default(),
         })
     }
 
@@ -330,6 +332,8 @@ pub struct NodeEnvironment {
     gate: Arc<Gate>,
     cores: Mutex<Vec<Moment>>,
     disk: Mutex<Vec<Moment>>,
+    /// The virtual time for which work has occupied the cores, all together.
+    busy_nanos: AtomicU64,
 }
 
 impl NodeEnvironment {
@@ -455,6 +459,9 @@ impl Environment for NodeEnvironment {
         if price.is_zero() {
             return futures::future::ready(()).boxed();
         }
+        if work != Work::Sync {
+            self.busy_nanos.fetch_add(nanos(price), Ordering::Relaxed);
+        }
         let mut servers = lock(if work == Work::Sync { &self.disk } else { &self.cores });
         let now = self.moment();
         let Some(first_free) = servers.iter_mut().min() else {
@@ -463,6 +470,16 @@ impl Environment for NodeEnvironment {
         let done = (*first_free).max(now).plus(price);
         *first_free = done;
         self.sleep_until(done)
+    }
+
+    fn busy_time(&self) -> Duration {
+        let (time, cores) = if self.world.is_virtual() {
+            (Duration::from_nanos(self.busy_nanos.load(Ordering::Relaxed)), lock(&self.cores).len())
+        } else {
+            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            (read_clock(libc::CLOCK_PROCESS_CPUTIME_ID), cores)
+        };
+        time / u32::try_from(cores).unwrap_or(u32::MAX)
     }
 
     fn may_block(&self) -> bool {
