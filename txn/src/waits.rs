@@ -13,6 +13,7 @@ use std::ops::AddAssign;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use meridian_storage::NodeId;
 use meridian_truetime::{Env, Moment};
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +121,8 @@ pub struct Tracker(Arc<Shared>);
 struct Shared {
     env: Env,
     began: Moment,
+    /// The node that has asked for the work, unless that is this one.
+    origin: Option<NodeId>,
     longest: Mutex<WaitTimes>,
 }
 
@@ -127,8 +130,13 @@ impl Tracker {
     /// A tracker with no recorded waits.
     #[must_use]
     pub fn new(env: &Env) -> Self {
+        Self::with_origin(env, origin())
+    }
+
+    fn with_origin(env: &Env, origin: Option<NodeId>) -> Self {
         Self(Arc::new(Shared {
             env: Arc::clone(env),
+            origin,
             began: env.moment(),
             longest: Mutex::default(),
         }))
@@ -136,8 +144,8 @@ impl Tracker {
 
     /// A tracker for serving another node's request. If `crosses_regions` is true, it starts with
     /// one cross-region round trip, for the request itself.
-    pub(crate) fn of_request(env: &Env, crosses_regions: bool) -> Self {
-        let tracker = Self::new(env);
+    pub(crate) fn of_request(env: &Env, from: NodeId, crosses_regions: bool) -> Self {
+        let tracker = Self::with_origin(env, Some(from));
         tracker.longest().round_trips = crosses_regions.into();
         tracker
     }
@@ -166,6 +174,11 @@ impl Tracker {
 
 fn current() -> Option<Tracker> {
     CURRENT.try_with(Clone::clone).ok().flatten()
+}
+
+/// The node whose request this task serves, such as the gateway of a forwarded statement.
+pub(crate) fn origin() -> Option<NodeId> {
+    CURRENT.try_with(|tracker| tracker.as_ref()?.0.origin).ok().flatten()
 }
 
 /// Lets a future that will run as another task report to this task's tracker.

@@ -230,6 +230,31 @@ fn an_added_node_takes_load_but_manual_placement_wins() {
 }
 
 #[test]
+fn leaders_stay_together_and_follow_their_clients() {
+    let policy = Policy { replace_after: None, balance: true };
+    Setup { policy, ..Setup::of(CommitProtocol::CommitWait) }.run(async |it| {
+        for table in ["a", "b", "c"] {
+            it.ok(1, &format!("CREATE TABLE {table} (k int PRIMARY KEY, v int)")).await;
+            it.ok(1, &format!("INSERT INTO {table} VALUES (1, 0)")).await;
+        }
+        let leaders = "SELECT leader FROM meridian.tablets
+                       WHERE table_name IN ('public.a', 'public.b', 'public.c') ORDER BY table_name";
+        it.wait(15).await;
+        assert_eq!(it.ok(1, leaders).await, "1 1 1");
+        let (mut blocks, mut forwarded) = (session(&it.cluster, 2), session(&it.cluster, 3));
+        for _ in 0..60 {
+            for sql in ["BEGIN", "UPDATE a SET v = v + 1 WHERE k = 1", "UPDATE b SET v = v + 1 WHERE k = 1", "COMMIT"] {
+                blocks.execute(sql).await.expect(sql);
+            }
+            forwarded.execute("UPDATE c SET v = v + 1 WHERE k = 1").await.expect("it commits");
+            it.env.sleep(Duration::from_millis(250)).await;
+        }
+        assert_eq!(it.ok(1, leaders).await, "2 2 3");
+        assert_eq!(it.ok(1, "SELECT a.v, b.v, c.v FROM a, b, c").await, "60 60 60");
+    });
+}
+
+#[test]
 #[ignore = "long: .ci/full runs it"]
 fn a_rolling_restart_fails_no_transaction_on_other_nodes() {
     for protocol in PROTOCOLS {

@@ -8,6 +8,7 @@
 //! | [`Roster`] | the cluster's members | [`membership`] |
 //! | [`TabletMap`] | the cached tablet descriptors | [`tablet_map`], [`admin`] |
 //! | [`RoutingHints`], [`Departures`] | known leaders; slow and stopping nodes | [`routing`], [`follower_reads`] |
+//! | [`UsageMeter`] | recent requests and commits, by tablet | the controller |
 //! | [`Deduplicator`] | recent responses | [`rpc`] |
 //! | [`ActiveTransactions`] | the tablets in which transactions have locks | [`transaction`] |
 //! | [`WaitRegistry`], [`Sessions`] | blocked requests; advisory locks | [`deadlock`] |
@@ -49,6 +50,7 @@ pub(crate) mod tablet_map;
 pub(crate) mod transaction;
 pub(crate) mod uncertain_reads;
 mod uncertainty;
+mod usage;
 
 use std::fmt;
 use std::future::Future;
@@ -70,6 +72,7 @@ use self::engine::Engine;
 use self::hints::RoutingHints;
 use self::roster::{Policy, Roster};
 use self::table_locks::shared::SharedQueue;
+use self::usage::UsageMeter;
 use crate::api::{ConcurrencyOptions, Result, TxnError};
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;
@@ -97,6 +100,7 @@ pub struct Node {
     pub(crate) tablet_map: TabletMap,
     pub(crate) engine: Engine,
     pub(crate) hints: RoutingHints,
+    pub(crate) usage: UsageMeter,
     readers: Arc<Readers>,
     deduplicator: Deduplicator,
     pub(crate) transactions: ActiveTransactions,

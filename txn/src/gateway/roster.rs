@@ -21,7 +21,7 @@ pub struct Policy {
     /// How long a node may be unresponsive before its replicas are recreated on other nodes. `None`
     /// disables this repair.
     pub replace_after: Option<Duration>,
-    /// Whether replicas and leaders are spread evenly over the nodes.
+    /// Whether replicas are spread evenly over the nodes, and leaders are placed by their load.
     pub balance: bool,
 }
 

@@ -15,13 +15,15 @@ use super::search::Search;
 use crate::api::{Result, TxnError};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET};
 
+/// Sends a request to a tablet's leader. Unlike [`Node::at_leader`], this does not count as a client's
+/// use of the tablet.
 pub(crate) async fn ask_leader<T: DeserializeOwned + Send>(
     node: &Node,
     tablet: TabletId,
     request: impl Rpc,
     effect: Effect,
 ) -> Result<T> {
-    node.at_leader(tablet, |peer| ask(node, peer, tablet, request.clone(), effect)).await
+    at_leader(node, tablet, |peer| ask(node, peer, tablet, request.clone(), effect)).await
 }
 
 /// See [`Node::at_leader`].

@@ -16,6 +16,7 @@ use super::engine::Engine;
 use super::hints::RoutingHints;
 use super::requests::Request;
 use super::roster::{Policy, Roster};
+use super::usage::UsageMeter;
 use super::{Node, deadlock, reconcile, rpc, uncertainty};
 use crate::api::ConcurrencyOptions;
 use crate::tablets::map::TabletMap;
@@ -52,6 +53,7 @@ pub(crate) fn assemble(parts: NodeParts, system: TabletDescriptor, engine: Engin
         sessions: Arc::default(),
         table_queue: Arc::default(),
         departures: Departures::new(Arc::clone(&parts.env)),
+        usage: UsageMeter::new(Arc::clone(&parts.env)),
         env: parts.env,
         clock: parts.clock,
         storage: parts.storage,

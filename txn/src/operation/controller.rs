@@ -20,6 +20,7 @@ use crate::api::{ReadSet, Result};
 use crate::gateway::membership::{self, is_managed};
 use crate::gateway::system_writes::write_system;
 use crate::gateway::{Node, tablet_map};
+use crate::tablets::balance::demand::Demand;
 use crate::tablets::balance::{Availability, Freedom, Group, Site, plan};
 use crate::tablets::map::{directory_delete, table_of};
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
@@ -67,6 +68,7 @@ struct Observation {
 #[derive(Debug, Default)]
 struct Controller {
     observed: BTreeMap<NodeId, Observation>,
+    demand: Demand,
     /// The decommissioning nodes that had no replicas in the last round.
     emptied: BTreeSet<NodeId>,
 }
@@ -93,7 +95,9 @@ impl Controller {
         let groups = groups(&membership, &reports);
         let sites = membership.nodes.iter().map(|it| (it.id, site(it, &reports))).collect();
         let balances = node.policy.balance && self.is_steady(&membership, began);
-        let moves = plan(&sites, &groups, balances);
+        self.demand.update(began, reports.iter().map(|(id, it)| (*id, &it.usage)), &sites, &groups);
+        self.demand.retain(|tablet| !node.tablet_map.is_gone(tablet));
+        let moves = plan(&sites, &groups, &self.demand, balances);
         let is_moving = !moves.is_empty() || groups.iter().any(|group| group.target.is_some());
         let started = moves.into_iter().filter_map(|next| {
             let group = groups.iter().find(|group| group.descriptor.id == next.group)?;

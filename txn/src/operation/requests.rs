@@ -13,6 +13,7 @@ use crate::api::{Result, decode, encode, not_executed};
 use crate::gateway::Node;
 use crate::gateway::departures::Departure;
 use crate::tablets::balance::Group;
+use crate::tablets::balance::demand::Usage;
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Contact, EngineSettings, Membership};
 
@@ -51,6 +52,8 @@ pub(super) struct Report {
     pub(super) version: u64,
     /// The Raft groups that the node leads.
     pub(super) groups: Vec<Group>,
+    /// What the node has done since the last probe.
+    pub(super) usage: Usage,
     pub(super) is_stopping: bool,
     /// Whether the node has all rows of its Calvin partition, so that another node of that
     /// partition can be removed. The node checks this only during a decommissioning, and otherwise

@@ -68,6 +68,7 @@ async fn report(node: &Node, newer: Option<Membership>) -> Result<Report> {
         version: membership.version,
         has_caught_up,
         groups: node.engine.relocation.led_groups(node),
+        usage: node.usage.take(),
         is_stopping: node.departures.get(node.id()).is_some(),
     })
 }

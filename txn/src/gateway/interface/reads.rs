@@ -234,6 +234,7 @@ impl Node {
         F: Future<Output = Result<T>> + Send,
         A: FnMut(NodeId) -> F + Send,
     {
+        self.usage.count_request(tablet, crate::waits::origin().unwrap_or(self.id()));
         routing::at_leader(self, tablet, attempt).await
     }
 
@@ -241,6 +242,6 @@ impl Node {
     /// another node.
     #[must_use]
     pub fn track_request(&self, from: NodeId) -> Tracker {
-        Tracker::of_request(self.env(), self.roster.is_remote(from))
+        Tracker::of_request(self.env(), from, self.roster.is_remote(from))
     }
 }

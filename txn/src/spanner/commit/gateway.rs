@@ -63,6 +63,7 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         let (max_timestamp, pin) = secure_leases(txn, &mut writes).await?;
         txn.state().report.participants = writes.len();
         participants.extend(writes.keys().copied());
+        txn.node.usage.count_commit(writes.keys().copied().filter(|it| *it != SYSTEM_TABLET));
         run_path(txn, parts(txn, writes, reads), max_timestamp, pin).await
     };
     let outcome = attempt.await;

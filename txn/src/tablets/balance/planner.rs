@@ -1,141 +1,44 @@
-//! Decides which replicas and leaders to move: a pure function of the nodes and the Raft groups.
-//!
-//! There are three kinds of moves, in order of priority:
-//!
-//! 1. *Repairs* take replicas off nodes that are leaving or *away* (unresponsive for a long time),
-//!    and add the voters that a group lacks after it was recovered from a lost quorum.
-//! 2. *Corrections* restore what a group's placement asks for, once suitable nodes exist again: the
-//!    leader's region, read-only replicas, and voters in as many regions as possible.
-//! 3. *Balancing* evens out the numbers of replicas and of preferred leaders, until no move that
-//!    the placements allow would reduce a difference of two or more between two nodes.
-//!
-//! A move replaces at most one voter of a group. Sizes and request rates are not considered.
+//! A plan in the making, and the rules that move replicas.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use meridian_replication::TabletDescriptor;
-use meridian_storage::{NodeId, TabletId};
-use serde::{Deserialize, Serialize};
+use meridian_storage::NodeId;
 
-use super::placement::Target;
-
-/// No new repair starts while this many groups are moving replicas, for any reason.
-const MAX_REPAIRS: usize = 16;
-/// No new correction or balancing of replicas starts while this many groups are moving replicas,
-/// for any reason.
-const MAX_MOVES: usize = 4;
-/// The maximum number of preferred leaders that one plan changes for balancing.
-const MAX_TRANSFERS: usize = 16;
-
-/// What a node can be used for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Availability {
-    /// The node is being decommissioned, or was removed.
-    Leaving,
-    /// The node has not responded for a long time.
-    Away,
-    /// The node does not respond, but is not yet `Away`. It keeps its replicas, but gets no more.
-    Silent,
-    /// The node can take replicas.
-    Up,
-}
-
-/// A node's region and availability.
-#[derive(Clone, Debug)]
-pub(crate) struct Site {
-    pub(crate) region: String,
-    pub(crate) availability: Availability,
-}
-
-/// The kinds of move that may apply to a group. Repairs are always allowed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Freedom {
-    /// Only repairs, because the group was placed manually.
-    Pinned,
-    /// Repairs and corrections. This applies to the system tablet and Calvin's sequencers, whose
-    /// replicas do not count towards a node's load.
-    Corrected,
-    /// Repairs, corrections and balancing.
-    Balanced,
-}
-
-/// A Raft group as its leader reports it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Group {
-    pub(crate) descriptor: TabletDescriptor,
-    /// The replica set that the group is moving to, if any.
-    pub(crate) target: Option<Target>,
-    pub(crate) freedom: Freedom,
-}
-
-impl Group {
-    /// The group's replica set after its current move, or the present set if it is not moving.
-    pub(crate) fn wanted(&self) -> Target {
-        self.target.clone().unwrap_or_else(|| Target::of(&self.descriptor))
-    }
-
-    /// Whether a node has a replica, or is about to get one.
-    pub(crate) fn involves(&self, node: NodeId) -> bool {
-        self.descriptor.replicas().any(|it| it == node) || self.wanted().has(node)
-    }
-}
-
-/// A new replica set and preferred leader for a group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Move {
-    pub(crate) group: TabletId,
-    pub(crate) preferred_leader: NodeId,
-    pub(crate) target: Target,
-}
-
-/// Plans the next moves, at most one for each group. If `balances` is false, plans only repairs.
-pub(crate) fn plan(sites: &BTreeMap<NodeId, Site>, groups: &[Group], balances: bool) -> Vec<Move> {
-    let mut planner = Planner { sites, loads: BTreeMap::new(), moves: Vec::new() };
-    for group in groups {
-        planner.count(group, &Move::staying(group), 1);
-    }
-    let moving = groups.iter().filter(|group| group.target.is_some());
-    let room = |most: usize| most.saturating_sub(moving.clone().count());
-    let resting = || groups.iter().filter(|group| group.target.is_none());
-    // First repair the moves that are under way: one whose destination is leaving or away needs a
-    // new destination. These groups are moving already, so `MAX_REPAIRS` does not apply.
-    planner.apply(moving.clone(), usize::MAX, Planner::repair);
-    planner.apply(resting(), room(MAX_REPAIRS), Planner::repair);
-    if balances && planner.moves.is_empty() {
-        let free = || resting().filter(|group| group.freedom != Freedom::Pinned);
-        let balanced = || free().filter(|group| group.freedom == Freedom::Balanced);
-        planner.apply(free(), room(MAX_MOVES), Planner::correct);
-        let left = room(MAX_MOVES).saturating_sub(planner.moves.len());
-        planner.apply(balanced(), left, Planner::balance_replicas);
-        planner.apply(balanced(), MAX_TRANSFERS, Planner::balance_leaders);
-    }
-    planner.moves
-}
-
-impl Move {
-    fn staying(group: &Group) -> Self {
-        let TabletDescriptor { id, preferred_leader, .. } = group.descriptor;
-        Self { group: id, preferred_leader, target: group.wanted() }
-    }
-}
+use super::demand::Demand;
+use super::groups::{Availability, Freedom, Group, Move, Site};
+use crate::tablets::placement::Target;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Load {
+pub(super) struct Load {
     replicas: i64,
-    leaders: i64,
+    pub(super) leaders: i64,
 }
 
-struct Planner<'a> {
-    sites: &'a BTreeMap<NodeId, Site>,
+pub(super) struct Planner<'a> {
+    pub(super) sites: &'a BTreeMap<NodeId, Site>,
+    pub(super) demand: &'a Demand,
     /// Each node's load, including the moves that are planned so far.
     loads: BTreeMap<NodeId, Load>,
-    moves: Vec<Move>,
+    pub(super) moves: Vec<Move>,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    pub(super) fn new(
+        sites: &'a BTreeMap<NodeId, Site>,
+        groups: &[Group],
+        demand: &'a Demand,
+    ) -> Self {
+        let mut planner = Self { sites, demand, loads: BTreeMap::new(), moves: Vec::new() };
+        for group in groups {
+            planner.count(group, &Move::staying(group), 1);
+        }
+        planner
+    }
+
     /// Asks `rule` for a move for each group that has none planned yet. Adds at most `most` moves.
-    fn apply<'g>(
+    pub(super) fn apply<'g>(
         &mut self,
         groups: impl Iterator<Item = &'g Group>,
         most: usize,
@@ -148,11 +51,15 @@ impl Planner<'_> {
             }
             let is_planned = self.moves.iter().any(|it| it.group == group.descriptor.id);
             if !is_planned && let Some(next) = rule(self, group) {
-                self.count(group, &Move::staying(group), -1);
-                self.count(group, &next, 1);
-                self.moves.push(next);
+                self.add(group, next);
             }
         }
+    }
+
+    pub(super) fn add(&mut self, group: &Group, next: Move) {
+        self.count(group, &Move::staying(group), -1);
+        self.count(group, &next, 1);
+        self.moves.push(next);
     }
 
     fn count(&mut self, group: &Group, place: &Move, change: i64) {
@@ -165,11 +72,11 @@ impl Planner<'_> {
         self.loads.entry(place.preferred_leader).or_default().leaders += change;
     }
 
-    fn load(&self, node: NodeId) -> Load {
+    pub(super) fn load(&self, node: NodeId) -> Load {
         self.loads.get(&node).copied().unwrap_or_default()
     }
 
-    fn region(&self, node: NodeId) -> &str {
+    pub(super) fn region(&self, node: NodeId) -> &str {
         self.sites.get(&node).map_or("", |site| &site.region)
     }
 
@@ -177,7 +84,7 @@ impl Planner<'_> {
         self.sites.get(&node).map_or(Availability::Silent, |site| site.availability)
     }
 
-    fn is_up(&self, node: NodeId) -> bool {
+    pub(super) fn is_up(&self, node: NodeId) -> bool {
         self.availability(node) == Availability::Up
     }
 
@@ -186,7 +93,7 @@ impl Planner<'_> {
     }
 
     /// Whether the group's placement lets this node lead.
-    fn may_lead(&self, group: &Group, node: NodeId) -> bool {
+    pub(super) fn may_lead(&self, group: &Group, node: NodeId) -> bool {
         let wanted = group.descriptor.placement.leader_region.as_deref();
         wanted.is_none_or(|region| region == self.region(node))
     }
@@ -216,7 +123,7 @@ impl Planner<'_> {
             let rank = |node: &NodeId| {
                 let is_elsewhere = self.region(*node) != self.region(from);
                 let fits = (self.is_up(*node), self.may_lead(group, *node));
-                (Reverse(fits), is_elsewhere, self.load(*node).leaders)
+                (Reverse(fits), is_elsewhere, self.load(*node).leaders, *node != to)
             };
             next.preferred_leader =
                 next.target.voters.iter().copied().min_by_key(rank).unwrap_or(to);
@@ -224,7 +131,7 @@ impl Planner<'_> {
         next
     }
 
-    fn repair(&self, group: &Group) -> Option<Move> {
+    pub(super) fn repair(&self, group: &Group) -> Option<Move> {
         let (mut next, descriptor) = (Move::staying(group), &group.descriptor);
         // Lists the nodes in `wanted` that are leaving or away. If the group is already moving,
         // only the nodes that the move would add are considered.
@@ -291,7 +198,7 @@ impl Planner<'_> {
         Some(next)
     }
 
-    fn correct(&self, group: &Group) -> Option<Move> {
+    pub(super) fn correct(&self, group: &Group) -> Option<Move> {
         self.correct_leader(group)
             .or_else(|| self.correct_spread(group))
             .or_else(|| self.correct_read_only(group))
@@ -343,8 +250,8 @@ impl Planner<'_> {
     }
 
     /// Moves a voter from one node to another, if the first node holds at least two more replicas
-    /// than the second.
-    fn balance_replicas(&self, group: &Group) -> Option<Move> {
+    /// than the second. The leader's replica stays if the tablet is busy, or was last used from there.
+    pub(super) fn balance_replicas(&self, group: &Group) -> Option<Move> {
         let TabletDescriptor { voters, read_only, placement, .. } = &group.descriptor;
         let keeps_placement = |(from, to): &(NodeId, NodeId)| {
             let (old, new) = (self.region(*from), self.region(*to));
@@ -357,22 +264,13 @@ impl Planner<'_> {
             |(from, to): &(NodeId, NodeId)| self.load(*from).replicas - self.load(*to).replicas;
         let mut candidates = self.candidates(group, voters);
         candidates.retain(|node| !read_only.contains(node));
-        let pairs = voters.iter().flat_map(|from| candidates.iter().map(|to| (*from, *to)));
+        let (tablet, leader) = (group.descriptor.id, group.leader());
+        let keeps_leader =
+            self.demand.is_busy(tablet) || self.demand.source(tablet).gateway == Some(leader);
+        let movable = voters.iter().filter(|from| **from != leader || !keeps_leader);
+        let pairs = movable.flat_map(|from| candidates.iter().map(|to| (*from, *to)));
         let best = pairs.filter(keeps_placement).max_by_key(gain);
         let (from, to) = best.filter(|pair| gain(pair) >= 2)?;
         Some(self.replace_voter(group, from, to))
     }
-
-    /// Makes the eligible voter that leads the fewest groups the preferred leader, if the current
-    /// one leads at least two more groups. The counts are of preferred leaders, not actual ones.
-    fn balance_leaders(&self, group: &Group) -> Option<Move> {
-        let TabletDescriptor { voters, preferred_leader, .. } = &group.descriptor;
-        let fits = |node: &NodeId| self.is_up(*node) && self.may_lead(group, *node);
-        let to = voters.iter().copied().filter(fits).min_by_key(|node| self.load(*node).leaders)?;
-        let gain = self.load(*preferred_leader).leaders - self.load(to).leaders;
-        (gain >= 2).then(|| Move { preferred_leader: to, ..Move::staying(group) })
-    }
 }
-
-#[cfg(test)]
-mod tests;
