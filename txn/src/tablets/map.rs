@@ -191,17 +191,46 @@ pub(crate) fn directory_gone(tablet: TabletId, into: Option<TabletId>) -> Result
 /// A node's cached copy of the tablet map.
 #[derive(Debug)]
 pub(crate) struct TabletMap {
-    tablets: Mutex<Arc<Vec<TabletDescriptor>>>,
+    tablets: Mutex<Listing>,
     /// The tablets that no longer exist, each with the tablet that it was merged into, if any.
     gone: Mutex<BTreeMap<TabletId, Option<TabletId>>>,
     /// The abandoned tables, each with the time of its DROP.
     abandoned: Mutex<BTreeMap<u64, Timestamp>>,
 }
 
+/// The known tablets in the order of their ranges, with an index.
+#[derive(Clone, Debug)]
+struct Listing {
+    all: Arc<Vec<TabletDescriptor>>,
+    positions: BTreeMap<TabletId, usize>,
+}
+
+impl Listing {
+    fn new(all: Vec<TabletDescriptor>) -> Self {
+        let positions = all.iter().map(|it| it.id).zip(0..).collect();
+        Self { all: Arc::new(all), positions }
+    }
+
+    fn get(&self, tablet: TabletId) -> Option<&TabletDescriptor> {
+        self.all.get(*self.positions.get(&tablet)?)
+    }
+
+    fn overlapping<'l>(
+        &'l self,
+        range: &'l KeyRange,
+    ) -> impl Iterator<Item = &'l TabletDescriptor> {
+        // The tablets are disjoint, so only the last one that starts at or before the range can reach it.
+        let first = self.all.partition_point(|it| it.range.start <= range.start).saturating_sub(1);
+        let starts_in_time =
+            |it: &&TabletDescriptor| range.end.as_ref().is_none_or(|end| it.range.start < *end);
+        self.all[first..].iter().take_while(starts_in_time).filter(|it| it.range.overlaps(range))
+    }
+}
+
 impl TabletMap {
     pub(crate) fn new(system: TabletDescriptor) -> Self {
         Self {
-            tablets: Mutex::new(Arc::new(vec![system])),
+            tablets: Mutex::new(Listing::new(vec![system])),
             gone: Mutex::default(),
             abandoned: Mutex::default(),
         }
@@ -214,7 +243,11 @@ impl TabletMap {
         rows: impl IntoIterator<Item = DirectoryRow>,
     ) -> Vec<TabletDescriptor> {
         let gone = Mutex::new(lock(&self.gone).clone());
-        let copy = Self { tablets: Mutex::new(self.all()), gone, abandoned: Mutex::default() };
+        let copy = Self {
+            tablets: Mutex::new(lock(&self.tablets).clone()),
+            gone,
+            abandoned: Mutex::default(),
+        };
         copy.learn(rows);
         copy.all().to_vec()
     }
@@ -241,7 +274,7 @@ impl TabletMap {
 
     /// All tablets in the order of their ranges.
     pub(crate) fn all(&self) -> Arc<Vec<TabletDescriptor>> {
-        Arc::clone(&lock(&self.tablets))
+        Arc::clone(&lock(&self.tablets).all)
     }
 
     /// Whether a tablet is known to have been merged away or dropped.
@@ -261,17 +294,25 @@ impl TabletMap {
     pub(crate) fn learn(&self, rows: impl IntoIterator<Item = DirectoryRow>) {
         let mut current = lock(&self.tablets);
         let mut gone = lock(&self.gone);
-        let mut all = Vec::clone(&current);
+        let (mut new, mut has_lost) = (Vec::new(), false);
         for row in rows {
             match row {
                 DirectoryRow::Live(descriptor) | DirectoryRow::Planned { descriptor, .. } => {
-                    all.push(descriptor);
+                    if current.get(descriptor.id) != Some(&descriptor) {
+                        new.push(descriptor);
+                    }
                 }
                 DirectoryRow::Gone { tablet, into } => {
                     gone.insert(tablet, into);
+                    has_lost |= current.get(tablet).is_some();
                 }
             }
         }
+        if new.is_empty() && !has_lost {
+            return;
+        }
+        let mut all = Vec::clone(&current.all);
+        all.append(&mut new);
         all.retain(|descriptor| !gone.contains_key(&descriptor.id));
         all.sort_by_key(|descriptor| (Reverse(descriptor.generation), descriptor.id));
         let mut seen = BTreeSet::new();
@@ -288,21 +329,26 @@ impl TabletMap {
                 kept.insert(descriptor.range.start.clone(), descriptor);
             }
         }
-        *current = Arc::new(kept.into_values().collect());
+        *current = Listing::new(kept.into_values().collect());
     }
 
     /// Whether any known tablet overlaps `range`.
     pub(crate) fn touches(&self, range: &KeyRange) -> bool {
-        self.all().iter().any(|descriptor| descriptor.range.overlaps(range))
+        lock(&self.tablets).overlapping(range).next().is_some()
+    }
+
+    /// Whether the root table in which `range` begins was split manually.
+    pub(crate) fn has_manual_split(&self, range: &KeyRange) -> bool {
+        lock(&self.tablets).overlapping(&table_of(range)).any(|it| it.sticky)
     }
 
     pub(crate) fn get(&self, tablet: TabletId) -> Option<TabletDescriptor> {
-        self.all().iter().find(|descriptor| descriptor.id == tablet).cloned()
+        lock(&self.tablets).get(tablet).cloned()
     }
 
     /// Whether a tablet is known to belong to a global table, which has a replica in every region.
     pub(crate) fn is_global(&self, tablet: TabletId) -> bool {
-        self.all().iter().any(|it| it.id == tablet && it.placement.is_global())
+        lock(&self.tablets).get(tablet).is_some_and(|it| it.placement.is_global())
     }
 
     /// The tablets that overlap `range`, in order; `None` unless they cover all of it.

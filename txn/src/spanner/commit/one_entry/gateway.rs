@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::api::Mutation;
 use crate::gateway::Node;
 use crate::spanner::commit::two_phase::messages::Part;
-use crate::tablets::map::{SYSTEM_TABLET, table_of};
+use crate::tablets::map::SYSTEM_TABLET;
 
 /// A transaction that writes more than this many bytes uses ordinary two-phase commit.
 const MAX_BYTES: usize = 16 << 10;
@@ -23,12 +23,10 @@ pub(crate) fn is_eligible(node: &Node, parts: &[Part]) -> bool {
     {
         return false;
     }
-    let all = node.tablet_map.all();
     let mut voters = parts.iter().filter(|part| part.first_key().is_some()).map(|part| {
-        let tablet = all.iter().find(|it| it.id == part.tablet)?;
-        let table = table_of(&tablet.range);
-        let is_split = all.iter().any(|it| it.sticky && table.contains(&it.range.start));
-        (!is_split).then(|| tablet.voters.iter().collect::<BTreeSet<_>>())
+        let tablet = node.tablet_map.get(part.tablet)?;
+        let is_split = node.tablet_map.has_manual_split(&tablet.range);
+        (!is_split).then(|| tablet.voters.into_iter().collect::<BTreeSet<_>>())
     });
     let first = voters.next().flatten();
     first.is_some() && voters.all(|other| other == first)
