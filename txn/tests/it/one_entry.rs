@@ -92,6 +92,21 @@ fn a_series_of_commits_takes_one_entry_each() {
 }
 
 #[test]
+fn a_participant_logs_the_writes_of_many_commits_in_one_entry() {
+    run(1, "local", Duration::ZERO, |cluster| async move {
+        let (tablets, node) = (create_tables(&cluster).await, cluster.node(1));
+        node.env().sleep(Duration::from_secs(1)).await;
+        let before = entries(&node, tablets[1]);
+        for _ in 0..100 {
+            assert_eq!(transfer(&node, (1, 0), (2, 0)).await, Ok(CommitPath::OneEntry));
+            node.env().sleep(Duration::from_millis(4)).await;
+        }
+        let logged = entries(&node, tablets[1]) - before;
+        assert!((5..=12).contains(&logged), "{logged} entries");
+    });
+}
+
+#[test]
 fn idle_tablets_keep_neither_links_nor_carried_writes() {
     run(1, "local", Duration::ZERO, |cluster| async move {
         create_tables(&cluster).await;

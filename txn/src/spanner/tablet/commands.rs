@@ -49,6 +49,7 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
 /// loses all its locks in the tablet before the latch is released, and so cannot commit.
 async fn split_or_freeze(leader: &Leader, command: &Command) -> Outcome {
     let context = &leader.context;
+    leader.unlogged_outcomes.is_due.notify_waiters();
     let latch = Box::pin(leader.split_latch.exclusive());
     let Ok(_latch) = context.uncertainty.timeout(LATCH_TIMEOUT, latch).await else {
         return Err(context.unavailable("transactions are prepared in it"));

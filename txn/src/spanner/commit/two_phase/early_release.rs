@@ -20,7 +20,8 @@
 //!   A new leader finds the transaction prepared, and asks the coordinator.
 //! * Outcomes that are not piggybacked within one or two [`LINGER`] periods are logged together in
 //!   a separate entry. So are the writes of [one-entry commits](crate::spanner::commit::one_entry).
-//!   No client waits for that entry.
+//!   No client waits for that entry. It is logged sooner if many outcomes are queued, or if a split
+//!   waits for them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +36,9 @@ use crate::spanner::leader::Leader;
 use crate::spanner::leader::unlogged_outcomes::UnloggedOutcome;
 use crate::spanner::tablet::context::TabletContext;
 
-/// How long an outcome waits to be piggybacked before the leader logs it in a separate entry.
-const LINGER: Duration = Duration::from_millis(10);
+/// How long an outcome waits to be piggybacked before the leader logs it in a separate entry. Each such
+/// entry costs every replica a message and a sync, however many outcomes it has.
+const LINGER: Duration = Duration::from_millis(50);
 
 /// Releases a committed transaction's locks, and then waits until its outcome is logged. Returns
 /// false if early release is impossible or the logging fails. The transaction must then be
@@ -82,7 +84,8 @@ fn can_overlay(leader: &Leader, txn: TxnId, at: Timestamp) -> bool {
 /// Logs the outcomes that were not piggybacked, until the queue is empty.
 async fn log_remaining(leader: Arc<Leader>) {
     while let Some(mut due) = leader.unlogged_outcomes.take_or_stop() {
-        leader.context.env.sleep(LINGER).await;
+        let _ =
+            leader.context.env.timeout(LINGER, leader.unlogged_outcomes.is_due.notified()).await;
         finish_piggybacked(&leader, &mut due);
         if due.is_empty() {
             continue;
