@@ -6,6 +6,7 @@
 //! merge. A tablet is read in *slices*: parts of limited size, with a pause after each.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Elapsed, EnvironmentExt, Timestamp, Work};
 
 use super::command::{Command, Unchanged};
+use super::leader::Leader;
 use super::requests::Request;
 use super::tablet::{Tablet, commands};
 use crate::api::{Result, TxnError};
@@ -41,6 +43,10 @@ const SLICE: u64 = 1 << 20;
 
 /// The timeout for logging a split, or for starting a merge.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A transaction postpones a split only if its age is in this range. The split waits for a younger one,
+/// and ignores an older one, which might otherwise prevent it for ever.
+const LONG_RUNNING: Range<Duration> = Duration::from_secs(1)..Duration::from_mins(10);
 
 /// The measurements of one tablet. They are reset when the tablet's Raft term or range changes.
 #[derive(Debug)]
@@ -187,12 +193,9 @@ async fn split_by_size(
         }
         return Ok(());
     };
-    if tablet.should_delay_split(&key) {
-        let reason = "a long transaction holds locks in it".to_owned();
-        return Err(TxnError::Unavailable { tablet: id, reason });
-    }
-    tracing::info!(tablet = %id, bytes = counted, "splitting a tablet by size");
-    split(node, tablet, key).await
+    split(node, tablet, policy, key).await?;
+    tracing::info!(tablet = %id, bytes = counted, "split a tablet by size");
+    Ok(())
 }
 
 /// Scans a tablet in slices to find the key that halves its size. `about` is its estimated size.
@@ -236,14 +239,34 @@ async fn split_by_load(node: &Arc<Node>, tablet: &Tablet, policy: &mut Policy) -
             Ok(())
         }
         Balance::At(key) => {
-            tracing::info!(tablet = %tablet.id(), "splitting a tablet by load");
-            split(node, tablet, key).await
+            split(node, tablet, policy, key).await?;
+            tracing::info!(tablet = %tablet.id(), "split a tablet by load");
+            Ok(())
         }
     }
 }
 
-async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<()> {
+/// Fails if a split at `key` would abort a long-running transaction. One that has locked only some of
+/// the new tablet's keys counts only while the policy is patient, because others may follow it for ever.
+fn check_no_long_transaction(leader: &Leader, policy: &Policy, key: &[u8]) -> Result<()> {
+    let starts = match policy.is_patient() {
+        true => leader.locks.start_times_from(key),
+        false => leader.locks.start_times_across(key),
+    };
+    let now = leader.context.clock.now().latest;
+    if starts.into_iter().any(|began| LONG_RUNNING.contains(&now.since(began))) {
+        return Err(leader.context.unavailable("a long transaction holds locks in it"));
+    }
+    Ok(())
+}
+
+/// Splits a tablet once the transactions that would lose their locks have ended.
+async fn split(node: &Arc<Node>, tablet: &Tablet, policy: &Policy, key: Vec<u8>) -> Result<()> {
+    let leader = tablet.leader().await?;
+    check_no_long_transaction(&leader, policy, &key)?;
     let child = node.new_tablet_id().await?;
+    let _drained = leader.drain_for_split(&key).await;
+    check_no_long_transaction(&leader, policy, &key)?;
     let split = Command::Split { key, child, sticky: false };
     let done = node.uncertainty().timeout(TIMEOUT, commands::run(tablet, split)).await;
     let unknown = |late: Elapsed| TxnError::Unknown { reason: late.to_string() };

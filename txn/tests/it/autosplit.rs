@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use meridian_storage::{KeyType, Order, TabletId};
 use meridian_truetime::EnvironmentExt;
-use meridian_txn::{Node, PlacementChange, SplitOptions, TabletStatus, table_range};
+use meridian_txn::{Mode, Node, PlacementChange, SplitOptions, TabletStatus, Wait, table_range};
 use rand::RngExt;
 
 use crate::checks::settle;
 use crate::cluster::{Cluster, Setup, TABLE, create_tablet, key, run_setup};
 use crate::kv::{get, put, scan};
+use crate::transactions::begin;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -317,4 +318,51 @@ fn a_hand_that_splits_where_two_are_being_merged_has_its_way() {
         });
     }
     assert!((1..16).contains(&found_merged), "before, meanwhile and after: {found_merged}");
+}
+
+#[test]
+fn an_automatic_split_aborts_no_running_transaction() {
+    for millis in [300, 1_500, 8_000] {
+        run_setup(with(SplitOptions { split_size: Some(2_000), ..off() }), |cluster| async move {
+            cluster.create_tablet(1).await;
+            let node = cluster.node(1);
+            let fill = async {
+                for k in 0..200 {
+                    put(&node, k, k).await.expect("written");
+                }
+            };
+            let client = async {
+                for _ in 0..16_000 / millis {
+                    let txn = begin(&node);
+                    txn.get(vec![key(1_000)], Mode::Update, Wait::Forever).await.expect("locked");
+                    node.env().sleep(Duration::from_millis(millis)).await;
+                    txn.put(key(1_000), millis.to_be_bytes().to_vec());
+                    txn.commit().await.expect("no split has taken its lock");
+                }
+            };
+            futures::join!(fill, client);
+            sleep(&node, 15).await;
+            assert!(count(&node).await > 1);
+        });
+    }
+}
+
+#[test]
+fn a_large_write_that_waits_for_a_split_is_divided_again() {
+    let splits = SplitOptions { split_size: Some(2_000), ..off() };
+    run_setup(Setup { piece: 400, ..with(splits) }, |cluster| async move {
+        cluster.create_tablet(1).await;
+        let loader = async |number: u64| {
+            let node = cluster.node(number);
+            for part in 0..40 {
+                let (txn, first) = (begin(&node), (number * 40 + part) * 50);
+                (first..first + 50).for_each(|k| txn.put(key(k), k.to_be_bytes().to_vec()));
+                txn.commit().await.expect("it commits, split or not");
+                node.env().sleep(Duration::from_millis(20 * number)).await;
+            }
+        };
+        futures::future::join_all((1..=3).map(loader)).await;
+        assert!(count(&cluster.node(1)).await > 1);
+        assert_eq!(scan(&cluster.node(1)).await.expect("scanned").len(), 6_000);
+    });
 }

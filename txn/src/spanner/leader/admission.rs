@@ -1,6 +1,7 @@
-//! Drains a tablet before a leadership transfer: admits no new transactions, and lets the running
-//! ones finish. A transfer would abort them, because the locks of unprepared transactions and the
-//! votes that a coordinator has collected exist only in the leader's memory.
+//! Drains a tablet before a leadership transfer or an automatic split: admits no new transactions, and
+//! lets the running ones finish. A transfer would abort them, because the locks of unprepared
+//! transactions and the votes that a coordinator has collected exist only in the leader's memory. A split
+//! would abort those that have locks in the new tablet.
 //!
 //! During a drain, transactions that began earlier continue. Later ones wait, and are then redirected to
 //! the new leader. Younger transactions thus wait for older ones, as under wound-wait, so several
@@ -57,7 +58,7 @@ impl Admission {
         context: &TabletContext,
         is_idle: impl Fn(Moment) -> bool,
     ) -> Draining {
-        let TabletContext { env, clock, replica, .. } = context;
+        let TabletContext { env, clock, .. } = context;
         let draining = {
             let mut cutoff = lock(&self.cutoff);
             if Arc::strong_count(&self.drains) == 1 {
@@ -75,14 +76,6 @@ impl Admission {
                 }
             }
             env.sleep(DRAIN_POLL).await;
-        }
-        // This leader's two-phase commit votes may have allowed commit timestamps up to the end of
-        // its lease. `highest_reserved` covers those timestamps, and the next leader must start
-        // above it. Wait for the clock to reach it. Otherwise the next leader would accept only
-        // commit timestamps so far in the future that other participants would refuse them.
-        let reserved = replica.highest_reserved().since(clock.now().latest);
-        if !reserved.is_zero() {
-            env.sleep(reserved.min(DRAIN_TIMEOUT)).await;
         }
         draining
     }

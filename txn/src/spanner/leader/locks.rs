@@ -352,6 +352,13 @@ impl Locks {
         lock(&self.state).table.across(key).map(|age| age.began).collect()
     }
 
+    /// The start times of the transactions that would lose their locks in a split at `key`.
+    pub(crate) fn start_times_from(&self, key: &[u8]) -> Vec<Timestamp> {
+        let table = &lock(&self.state).table;
+        let victims = table.outside(&KeyRange::new([], Some(key.to_vec())));
+        victims.into_iter().filter_map(|txn| Some(table.age_of(txn)?.began)).collect()
+    }
+
     /// Whether a transaction has any locks here.
     pub(crate) fn knows(&self, txn: TxnId) -> bool {
         lock(&self.state).table.knows(txn)

@@ -303,6 +303,24 @@ impl Leader {
     /// in this tablet. Admission resumes when the returned guard is dropped.
     pub(crate) async fn drain(&self) -> Draining {
         let has_votes = |now| self.coordinator.with(|it| it.is_collecting(now, DRAIN_TIMEOUT / 2));
-        self.admission.drain(&self.context, |now| self.locks.is_empty() && !has_votes(now)).await
+        let draining = self
+            .admission
+            .drain(&self.context, |now| self.locks.is_empty() && !has_votes(now))
+            .await;
+        // This leader's two-phase commit votes may have allowed commit timestamps up to the end of
+        // its lease. `highest_reserved` covers those timestamps, and the next leader must start
+        // above it. Wait for the clock to reach it. Otherwise the next leader would accept only
+        // commit timestamps so far in the future that other participants would refuse them.
+        let TabletContext { env, clock, replica, .. } = &*self.context;
+        let reserved = replica.highest_reserved().since(clock.now().latest);
+        if !reserved.is_zero() {
+            env.sleep(reserved.min(DRAIN_TIMEOUT)).await;
+        }
+        draining
+    }
+
+    /// As [`Self::drain`], but waits only for the transactions that a split at `key` would abort.
+    pub(crate) async fn drain_for_split(&self, key: &[u8]) -> Draining {
+        self.admission.drain(&self.context, |_| self.locks.start_times_from(key).is_empty()).await
     }
 }

@@ -330,6 +330,10 @@ impl LockTable {
         self.pin(owner);
     }
 
+    pub(crate) fn age_of(&self, owner: TxnId) -> Option<Age> {
+        self.owners.get(&owner).map(|it| it.age)
+    }
+
     /// The ages of the transactions that have a range lock that a split at `key` would cut in two.
     pub fn across<'l>(&'l self, key: &'l [u8]) -> impl Iterator<Item = Age> + 'l {
         let before = self.ranges.iter().take_while(move |(start, _)| start.as_slice() < key);

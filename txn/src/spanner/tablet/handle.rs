@@ -1,7 +1,6 @@
 //! The handle by which a node reaches its replica of a tablet, and the replica's current [`Leader`].
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,9 +29,6 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the target of a leadership transfer has to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A transaction delays an automatic split only if its age is in this range.
-const LONG_RUNNING: Range<Duration> = Duration::from_secs(1)..Duration::from_mins(10);
 
 /// A node's replica of a tablet.
 #[derive(Clone, Debug)]
@@ -203,14 +199,6 @@ impl Tablet {
     /// The granted and requested locks. A follower has none.
     pub(crate) fn locks(&self) -> Vec<Lock> {
         self.try_leader().map(|leader| leader.locks.all()).unwrap_or_default()
-    }
-
-    /// Whether a split at `key` would abort a long-running transaction. Short ones are cheap to retry,
-    /// and very old ones are ignored so that they cannot prevent splits forever.
-    pub(crate) fn should_delay_split(&self, key: &[u8]) -> bool {
-        let now = self.context.clock.now().latest;
-        let starts = self.try_leader().map(|leader| leader.locks.start_times_across(key));
-        starts.into_iter().flatten().any(|began| LONG_RUNNING.contains(&now.since(began)))
     }
 
     /// Confirms with a majority that this replica is the leader.

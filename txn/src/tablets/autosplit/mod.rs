@@ -107,6 +107,9 @@ const UNBALANCED_WINDOWS: u32 = 30;
 /// The pause after a split or merge has failed.
 const RETRY: Duration = Duration::from_secs(10);
 
+/// How often a split yields to long-running transactions that have locked only a part of the tablet.
+const PATIENCE: u32 = 12;
+
 /// A tablet's size and load, as measured by its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TabletStats {
@@ -144,6 +147,7 @@ pub(crate) struct Policy {
     merge_again: Moment,
     /// The earliest time for any action, after a failure.
     again: Moment,
+    failures: u32,
 }
 
 impl Policy {
@@ -155,6 +159,7 @@ impl Policy {
             load_again: None,
             merge_again: now,
             again: now,
+            failures: 0,
         }
     }
 
@@ -241,6 +246,12 @@ impl Policy {
     /// Records that a split or merge has failed.
     pub(crate) fn failed(&mut self, now: Moment) {
         self.again = now.plus(RETRY);
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Whether a split should still yield to every long-running transaction.
+    pub(crate) fn is_patient(&self) -> bool {
+        self.failures < PATIENCE
     }
 }
 

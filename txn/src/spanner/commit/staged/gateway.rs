@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::chunks::{Staged, cut, is_large};
 use crate::api::{Mutation, OwnWrites, Result, Spilled, TxnError};
-use crate::gateway::retry::MIN_BACKOFF;
+use crate::gateway::retry::{MIN_BACKOFF, RETRY_TIMEOUT, Retry};
 use crate::gateway::rpc::Effect;
 use crate::gateway::tablet_map::tablet_of;
 use crate::gateway::transaction::{Transaction, locking};
@@ -60,6 +60,15 @@ struct Share {
 }
 
 impl Share {
+    /// The range of its keys, if it is too large to travel in a prepare request.
+    fn staged_span(&self, max_inline: usize) -> Option<KeyRange> {
+        if let Some((_, span)) = &self.spilled {
+            return Some(span.clone());
+        }
+        let (first, last) = self.in_memory.first().zip(self.in_memory.last())?;
+        is_large(&self.in_memory, max_inline).then(|| span(first, last))
+    }
+
     /// Builds the share for `range` from the scratch file. `first` is the first write in `range`.
     /// The writes are loaded into memory if they fit into one chunk.
     fn of_spilled(
@@ -82,19 +91,16 @@ impl Share {
 /// Adds each write to the share in `parts` of the tablet that contains its key.
 async fn divide(
     txn: &Transaction,
-    writes: OwnWrites,
+    writes: Vec<Mutation>,
     parts: &mut BTreeMap<TabletId, Share>,
 ) -> Result<()> {
-    if let Some(spilled) = writes.spilled()? {
-        return divide_spilled(txn, spilled, parts).await;
-    }
     let mut at: Option<TabletDescriptor> = None;
-    for (key, mutation) in writes.into_changes()? {
+    for mutation in writes {
         check_key(&mutation)?;
         // The keys are sorted, so the previous key's tablet usually contains this key too.
-        let tablet = match at.take().filter(|tablet| tablet.range.contains(&key)) {
+        let tablet = match at.take().filter(|tablet| tablet.range.contains(mutation.key())) {
             Some(tablet) => tablet,
-            None => tablet_of(&txn.node, &key).await?,
+            None => tablet_of(&txn.node, mutation.key()).await?,
         };
         parts.entry(tablet.id).or_default().in_memory.push(mutation);
         at = Some(tablet);
@@ -125,30 +131,68 @@ async fn divide_spilled(
     }
 }
 
+/// The most bytes of a share that travel in its prepare request. A participant's vote can expire with
+/// its leader lease, and all requests must arrive before any vote expires.
+fn max_inline(txn: &Transaction, participants: usize) -> usize {
+    txn.node.chunk_bytes * MAX_IN_FLIGHT / participants.max(MAX_IN_FLIGHT)
+}
+
+/// Divides the writes, and locks the shares that must be staged. If a tablet was split or merged in the
+/// meantime, nothing has been sent to it yet, so the writes are divided again.
+async fn divide_and_lock(
+    txn: &Transaction,
+    writes: OwnWrites,
+) -> Result<BTreeMap<TabletId, Share>> {
+    let spilled = writes.spilled()?.cloned();
+    let mut in_memory = match spilled {
+        Some(_) => Vec::new(),
+        None => writes.into_changes()?.into_values().collect(),
+    };
+    let mut retry = Retry::new(&txn.node, RETRY_TIMEOUT);
+    loop {
+        let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
+        match &spilled {
+            Some(spilled) => divide_spilled(txn, spilled, &mut parts).await?,
+            None => divide(txn, in_memory, &mut parts).await?,
+        }
+        let mut locks = Vec::new();
+        for (&tablet, share) in &parts {
+            if let Some(span) = share.staged_span(max_inline(txn, parts.len())) {
+                locks.push(async move {
+                    match locking::lock_for_commit(txn, tablet, &span).await {
+                        Err(moved @ TxnError::Moved { .. }) => Ok(Some(moved)),
+                        locked => locked.map(|()| None),
+                    }
+                });
+            }
+        }
+        let Some(moved) = try_join_all(locks).await?.into_iter().flatten().next() else {
+            return Ok(parts);
+        };
+        retry.back_off(moved).await?;
+        in_memory = parts.into_values().flat_map(|share| share.in_memory).collect();
+        in_memory.sort_by(|a, b| a.key().cmp(b.key()));
+    }
+}
+
 /// Returns the writes for each tablet that the transaction has locked or written. Large shares are
 /// staged, in all tablets concurrently.
 pub(crate) async fn divide_and_stage(
     txn: &Transaction,
     writes: OwnWrites,
 ) -> Result<BTreeMap<TabletId, TabletWrites>> {
-    let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
-    divide(txn, writes, &mut parts).await?;
-    // Writes that are not staged travel in the prepare requests. Limit their total size: a
-    // participant's vote can expire with its leader lease, and all requests must arrive before any
-    // vote expires.
-    let max_inline = txn.node.chunk_bytes * MAX_IN_FLIGHT / parts.len().max(MAX_IN_FLIGHT);
-    let window = &Semaphore::new(WINDOW as usize);
-    let sends = parts.into_iter().map(|(tablet, Share { in_memory, spilled })| async move {
-        let staged = match (&spilled, in_memory.first().zip(in_memory.last())) {
-            (Some((spilled, span)), _) => {
-                let changes = spilled.scan(span, Direction::Forward)?;
-                stage(txn, tablet, (span.clone(), changes), window).await?
+    let parts = divide_and_lock(txn, writes).await?;
+    let (max_inline, window) = (max_inline(txn, parts.len()), &Semaphore::new(WINDOW as usize));
+    let sends = parts.into_iter().map(|(tablet, share)| async move {
+        let Some(span) = share.staged_span(max_inline) else {
+            return Ok::<_, TxnError>((tablet, (share.in_memory, None)));
+        };
+        let staged = match &share.spilled {
+            Some((spilled, _)) => {
+                let changes = spilled.scan(&span, Direction::Forward)?;
+                stage(txn, tablet, (span, changes), window).await?
             }
-            (None, Some((first, last))) if is_large(&in_memory, max_inline) => {
-                let span = span(first, last);
-                stage(txn, tablet, (span, in_memory.into_iter().map(Ok)), window).await?
-            }
-            _ => return Ok::<_, TxnError>((tablet, (in_memory, None))),
+            None => stage(txn, tablet, (span, share.in_memory.into_iter().map(Ok)), window).await?,
         };
         Ok((tablet, (Vec::new(), Some(staged))))
     });
@@ -161,7 +205,6 @@ async fn stage(
     (span, changes): (KeyRange, impl Iterator<Item = Result<Mutation>> + Send),
     window: &Semaphore,
 ) -> Result<Staged> {
-    locking::lock_for_commit(txn, tablet, &span).await?;
     let held = txn.held.get(tablet).ok_or(TxnError::Conflict)?;
 
     let chunks = stream::iter((0_u64..).zip(cut(changes, txn.node.chunk_bytes)));
