@@ -194,8 +194,11 @@ impl Sequences {
         count: u64,
     ) -> Result<(), SqlError> {
         let key = (sequence.id, generation);
+        // The position of a restart is in memory, so nothing is gained by reserving ahead.
+        let is_restart = self.restart_of(generation).is_some();
         let size = self.lock().get(&key).map_or(BLOCK.0, |block| block.size);
-        let wanted = count.max(size).max(sequence.cache.unsigned_abs());
+        let wanted =
+            count.max(if is_restart { 1 } else { size }).max(sequence.cache.unsigned_abs());
         let mut block = None;
         let version = self
             .change(tablets, caller, key, |position, _| {
@@ -204,7 +207,7 @@ impl Sequences {
                 // The last one fits, however it is come by.
                 let last = next.wrapping_add(steps.wrapping_mul(sequence.increment));
                 let increment = sequence.increment;
-                let size = (wanted * 2).min(BLOCK.1);
+                let size = wanted.saturating_mul(2).clamp(BLOCK.0, BLOCK.1);
                 block = Some(Block { next, left, increment, size, version: None });
                 Ok(Position { last, taken: true })
             })
@@ -212,7 +215,6 @@ impl Sequences {
         let Some(mut block) = block else { return Ok(()) };
         block.version = version;
         // A restart may be rolled back, and then the earlier generation goes on with its block.
-        let is_restart = self.restart_of(generation).is_some();
         let mut blocks = self.lock();
         if !is_restart {
             blocks.retain(|other, _| other.0 != sequence.id || *other == key);

@@ -174,6 +174,22 @@ pub(super) const DEPENDENCIES: &[Scenario] = &[
         probe: COUNT_DEPENDENTS,
     },
     Scenario {
+        name: "setval and a change of the sequence",
+        setup: "CREATE SEQUENCE @q; CREATE TABLE @t (k bigint); SELECT nextval('@q')",
+        actions: [
+            action(
+                "SELECT setval('@q', 1, false); \
+                 INSERT INTO @t SELECT nextval('@q') FROM generate_series(1, 20)",
+                Never,
+            ),
+            action("ALTER SEQUENCE @q MAXVALUE 100000", Never),
+        ],
+        critical: Order { first: 0, overlaps: false },
+        // It returns 2 if the sequence would repeat a value.
+        probe: "SELECT CASE WHEN max(k) IS NULL THEN 0 \
+                WHEN max(k) <= (SELECT last_value FROM @q) THEN 1 ELSE 2 END FROM @t",
+    },
+    Scenario {
         name: "a new view and DROP TABLE",
         setup: "CREATE TABLE @t (k int)",
         actions: [
