@@ -29,6 +29,28 @@ async fn shop(b: &mut Bench) {
 }
 
 #[test]
+fn a_single_row_that_bounds_a_key_is_joined_first() {
+    with_bench(|mut b| async move {
+        shop(&mut b).await;
+        for tables in [
+            "line, item, sent",
+            "item, line, sent",
+            "sent, item, line",
+            "line, sent, item",
+            "item, sent, line",
+        ] {
+            let query = format!(
+                "select i, sent.o, line.o from {tables}
+                 where s = 2 and line.o < sent.o and line.o >= sent.o - 1 and i = item order by i"
+            );
+            assert_eq!(b.ok(&query).await, "[i|o|o]\n14|5|4\n24|5|4\n34|5|4");
+            let read = read(&mut b, &query).await;
+            assert_eq!(read.last().unwrap(), "item: i = 14; i = 24; i = 34", "{tables}: {read:?}");
+        }
+    });
+}
+
+#[test]
 fn the_other_side_is_looked_up() {
     with_bench(|mut b| async move {
         shop(&mut b).await;

@@ -25,6 +25,7 @@ mod dynamic_filters;
 mod frame_exclusion;
 mod ordering;
 pub(crate) mod simplify;
+mod single_row_joins;
 mod subtotals;
 mod union_order;
 mod unused_columns;
@@ -69,6 +70,7 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
         except(logical::push_down_limit::PushDownLimit::new(), skips_calls),
         Arc::new(volatile_filters::SeparateVolatile),
         except(logical::push_down_filter::PushDownFilter::new(), filters_barrier),
+        Arc::new(single_row_joins::JoinSingleRowsEarly),
         Arc::new(logical::common_subexpr_eliminate::CommonSubexprEliminate::new()),
         Arc::new(unused_columns::RemoveUnusedColumns),
         Arc::new(CheckedOperands),
