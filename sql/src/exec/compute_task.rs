@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::DataFusionError;
-use datafusion::execution::SendableRecordBatchStream;
 use futures::FutureExt;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -41,7 +40,7 @@ impl Drop for Task {
 /// batch before it is asked for.
 pub(crate) fn stream(
     env: &Env,
-    mut batches: SendableRecordBatchStream,
+    mut batches: BoxStream<'static, Batch>,
     has_effects: bool,
 ) -> BoxStream<'static, Batch> {
     // The end is sent as well: a node that halts drops the task, and what came until then must

@@ -54,7 +54,7 @@ pub(crate) fn start(
         return Ok(batches.boxed());
     }
     let has_calls = physical.any_node(|it| Ok(it.is::<CallExec>()))?;
-    Ok(compute_task::stream(execution.tablets().env(), batches, has_calls))
+    Ok(compute_task::stream(execution.tablets().env(), batches.boxed(), has_calls))
 }
 
 /// Whether a plan does more than pass rows on, and so may compute for long before its next batch.

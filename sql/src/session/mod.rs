@@ -192,18 +192,21 @@ impl Session {
         }
         let env = Arc::clone(self.context.tablets().env());
         let timeout = self.context.settings().statement_timeout();
-        let run = self.run_statement(prepared, &parameters, series);
-        let run = AssertUnwindSafe(run).catch_unwind();
-        let run = run.map(|outcome| outcome.unwrap_or_else(|panic| Err(panicked(&*panic))));
-        let run = run.map_err(|error| prepared.inner.statement.locate(error));
-        let Some(timeout) = timeout else {
-            return run.await;
-        };
-        let deadline = env.moment().plus(timeout);
-        match env.timeout(timeout, run).await {
-            Ok(outcome) => Ok(until(outcome?, env, deadline)),
-            Err(_) => Err(self.interrupted("canceling statement due to statement timeout").await),
+        {
+            // The future is large, and each adapter would copy it.
+            let run = std::pin::pin!(self.run_statement(prepared, &parameters, series));
+            let run = AssertUnwindSafe(run).catch_unwind();
+            let run = run.map(|outcome| outcome.unwrap_or_else(|panic| Err(panicked(&*panic))));
+            let run = run.map_err(|error| prepared.inner.statement.locate(error));
+            let Some(timeout) = timeout else {
+                return run.await;
+            };
+            let deadline = env.moment().plus(timeout);
+            if let Ok(outcome) = env.timeout(timeout, run).await {
+                return Ok(until(outcome?, env, deadline));
+            }
         }
+        Err(self.interrupted("canceling statement due to statement timeout").await)
     }
 
     /// Resolves the session's database, checks that its user may log in, and applies the stored settings.

@@ -54,6 +54,7 @@ use super::provider::locate;
 use super::ranges::narrowed;
 use super::read_your_writes::Own;
 use crate::error_mapping::{ReadError, row_is_locked};
+use crate::exec::compute_task;
 use crate::tablets::fragment::partial_aggregate::Partial;
 use crate::tablets::fragment::rows_read::RowsRead;
 use crate::tablets::fragment::{Access, Fragment};
@@ -386,13 +387,22 @@ pub(crate) fn read(
     }
     let limit = scan.limit;
     let at_once = if limit.is_some() { 1 } else { AT_ONCE };
+    let aggregates_in_parallel = scan.partial.is_some() && limit.is_none() && parts.len() > 1;
+    let env = aggregates_in_parallel.then(|| Arc::clone(tablets.env()));
     let parts = futures::stream::iter(parts);
     let opening = Opening { scan: Arc::new(scan), tablets, statement, visits };
     let opened = parts.map(move |part| {
         let reads = opening.statement.reads().clone();
         opening.clone().open(part, reads, 0)
     });
-    let batches = opened.buffered(at_once).try_flatten();
+    let opened = opened.buffered(at_once);
+    if let Some(env) = env {
+        // A part at this node is computed only while it is polled, so each gets a task.
+        let started = opened.map_ok(move |part| compute_task::stream(&env, part, false));
+        let groups = started.try_chunks(AT_ONCE).map_err(|error| error.1);
+        return groups.map_ok(|parts| futures::stream::iter(parts).flatten()).try_flatten().boxed();
+    }
+    let batches = opened.try_flatten();
     match limit {
         None => batches.boxed(),
         Some(limit) => limited(batches.boxed(), limit),
