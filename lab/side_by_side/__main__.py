@@ -10,7 +10,7 @@ import shutil
 import sys
 import tempfile
 import threading
-from collections.abc import Callable
+import time
 from contextlib import AbstractContextManager
 from pathlib import Path
 
@@ -19,8 +19,9 @@ from clusters import BenchmarkError, Cluster
 from report import Sample, table
 from workloads import Driver, Options, Row, Workloads
 
-Start = Callable[[Path], AbstractContextManager[Cluster]]
 SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Meridian+TLS", "Calvin")
+# Meridian's balancer starts 10 s after the nodes, and acts every 2 s.
+BALANCED_AFTER_SECONDS = 14
 
 
 def positive(text: str) -> int:
@@ -60,14 +61,34 @@ def measure(cluster: Cluster, drive: Driver) -> Sample:
     return Sample(done.per_second, done.p99_ms, cpu_ms, max([cluster.memory_bytes(), *sizes]))
 
 
-def run_system(name: str, start: Start, rows: list[Row]) -> dict[str, Sample]:
-    """Runs each group of rows that share their data on a new cluster."""
+def start(
+    system: str, binary: Path, folder: Path, *, read_committed: bool
+) -> AbstractContextManager[Cluster]:
+    if system == "etcd":
+        return clusters.etcd(folder)
+    if system == "PostgreSQL":
+        return clusters.postgres(folder, read_committed=read_committed)
+    protocol, tls = "calvin" if system == "Calvin" else "commit_wait", system == "Meridian+TLS"
+    return clusters.meridian(folder, binary, protocol, tls=tls, read_committed=read_committed)
+
+
+def run_system(name: str, binary: Path, rows: list[Row]) -> dict[str, Sample]:
+    """Runs each group of rows that share their data and isolation level on a new cluster."""
+    groups: dict[tuple[object, bool], list[Row]] = {}
+    for row in rows:
+        groups.setdefault((row.load, row.is_read_committed), []).append(row)
     samples = {}
-    for load in dict.fromkeys(row.load for row in rows):
-        with tempfile.TemporaryDirectory() as folder, start(Path(folder)) as cluster:
-            for place, row in enumerate(row for row in rows if row.load == load):
-                if place == 0 and name != "etcd" and not row.is_load:
-                    load(cluster)
+    for (_, read_committed), group in groups.items():
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            start(name, binary, Path(folder), read_committed=read_committed) as cluster,
+        ):
+            balanced_at = time.monotonic() + BALANCED_AFTER_SECONDS
+            if name != "etcd" and not group[0].is_load:
+                group[0].load(cluster)
+            for row in group:
+                if name.startswith("Meridian") and not row.is_load:
+                    time.sleep(max(balanced_at - time.monotonic(), 0))
                 drive = row.drive_etcd if name == "etcd" and row.drive_etcd else row.drive
                 samples[row.name] = measure(cluster, drive)
                 print(f"{name}, {row.name}: {samples[row.name]}", file=sys.stderr)
@@ -77,7 +98,8 @@ def run_system(name: str, start: Start, rows: list[Row]) -> dict[str, Sample]:
 def rows_of(system: str, rows: list[Row]) -> list[Row]:
     if system in ("PostgreSQL", "etcd"):
         return [row for row in rows if (row.drive_etcd is not None) == (system == "etcd")]
-    return rows
+    # Calvin has no weaker isolation levels.
+    return [row for row in rows if not (system == "Calvin" and row.is_read_committed)]
 
 
 def check_tools(binary: Path, systems: list[str], rows: list[Row]) -> None:
@@ -99,17 +121,10 @@ def main() -> None:
         raise BenchmarkError("--only matches no row")
     systems = [system for system in given.systems if rows_of(system, rows)]
     check_tools(binary, systems, rows)
-    starts: dict[str, Start] = {
-        "PostgreSQL": clusters.postgres,
-        "etcd": clusters.etcd,
-        "Meridian": lambda folder: clusters.meridian(folder, binary, "commit_wait"),
-        "Meridian+TLS": lambda folder: clusters.meridian(folder, binary, "commit_wait", tls=True),
-        "Calvin": lambda folder: clusters.meridian(folder, binary, "calvin"),
-    }
     results: dict[str, dict[str, list[Sample]]] = {row.name: {} for row in rows}
     for _ in range(given.rounds):
         for system in systems:
-            for row, sample in run_system(system, starts[system], rows_of(system, rows)).items():
+            for row, sample in run_system(system, binary, rows_of(system, rows)).items():
                 results[row].setdefault(system, []).append(sample)
     print(f"{given.rounds} rounds of {given.seconds} s, {os.cpu_count()} cores\n\n{table(results)}")
 

@@ -108,11 +108,14 @@ def _environment(variables: dict[str, str]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def meridian(folder: Path, binary: Path, protocol: str, *, tls: bool = False) -> Iterator[Cluster]:
+def meridian(
+    folder: Path, binary: Path, protocol: str, *, tls: bool = False, read_committed: bool = False
+) -> Iterator[Cluster]:
     """Three processes with ε = 0 and otherwise default settings."""
     password = secrets.token_hex()
     with _environment({"MERIDIAN_PASSWORD": password}):
         options = ["--port", "5451", "--regions", "r1,r2,r3", "--protocol", protocol]
+        options += ["--isolation", "postgres"] if read_committed else []
         run(binary, "init", folder, *options)
     for n in NODES:
         path = folder / f"node{n}.toml"
@@ -146,7 +149,7 @@ def etcd(folder: Path) -> Iterator[Cluster]:
 
 
 @contextlib.contextmanager
-def postgres(folder: Path) -> Iterator[Cluster]:
+def postgres(folder: Path, *, read_committed: bool = False) -> Iterator[Cluster]:
     """A primary and two standbys, one of which must have each commit on its disk."""
     is_root = os.geteuid() == 0
     if is_root:
@@ -161,11 +164,12 @@ def postgres(folder: Path) -> Iterator[Cluster]:
         tool("pg_ctl", "-D", str(node), "-l", f"{node}.log", "-o", options, "-w", "start")
 
     tool("initdb", "-D", "1", "-A", "trust", "-U", "postgres")
+    level = "read committed" if read_committed else "serializable"
     with (folder / "1/postgresql.conf").open("a") as settings:
         settings.write(
             "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nshared_buffers = 512MB\n"
             "max_wal_size = 4GB\nmax_connections = 250\nmax_pred_locks_per_transaction = 4096\n"
-            "default_transaction_isolation = 'serializable'\n"
+            f"default_transaction_isolation = '{level}'\n"
             "synchronous_standby_names = 'ANY 1 (s2, s3)'\n"
         )
     try:

@@ -5,7 +5,7 @@ import re
 import tempfile
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from clusters import BenchmarkError, Cluster, run
@@ -44,6 +44,8 @@ class Row:
     drive_etcd: Driver | None = None
     # Whether it measures the loading itself.
     is_load: bool = False
+    # Whether every system runs it at READ COMMITTED instead of SERIALIZABLE.
+    is_read_committed: bool = False
 
 
 def _number(pattern: str, text: str) -> float:
@@ -69,6 +71,7 @@ class Workloads:
             name = f"update of one key, {count} clients"
             return Row(name, self.update_key(count), self.load_keys, self.put_key(count))
 
+        tpcb = builtin("tpcb-like", clients)
         return [
             Row(
                 f"pgbench -i -s {self.options.scale}",
@@ -76,12 +79,14 @@ class Workloads:
                 self.load_pgbench,
                 is_load=True,
             ),
+            Row("GROUP BY over all accounts", self.group_accounts, self.load_pgbench),
             builtin("select-only", clients),
             builtin("simple-update", clients),
             builtin("tpcb-like", 1),
-            builtin("tpcb-like", clients),
+            tpcb,
             builtin("tpcb-like", clients, "simple"),
             builtin("simple-update", 200),
+            replace(tpcb, name=f"{tpcb.name}, READ COMMITTED", is_read_committed=True),
             Row("TPC-C, statements", self.tpcc(), self.load_tpcc),
             Row("TPC-C, procedures", self.tpcc("--procedures"), self.load_tpcc),
             Row(f"sysbench oltp_read_write, {clients} threads", self.sysbench, self.load_sysbench),
@@ -97,6 +102,10 @@ class Workloads:
         began, accounts = time.monotonic(), self.options.scale * 100_000
         self.load_pgbench(cluster)
         return Throughput(accounts / (time.monotonic() - began), accounts, None)
+
+    def group_accounts(self, cluster: Cluster) -> Throughput:
+        script = str(Path(__file__).resolve().with_name("group_accounts.pgbench"))
+        return self.pgbench(1, "-f", script)(cluster)
 
     def pgbench(self, clients: int, *script: str) -> Driver:
         def drive(cluster: Cluster) -> Throughput:
