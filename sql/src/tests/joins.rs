@@ -47,6 +47,10 @@ fn a_single_row_that_bounds_a_key_is_joined_first() {
             let read = read(&mut b, &query).await;
             assert_eq!(read.last().unwrap(), "item: i = 14; i = 24; i = 34", "{tables}: {read:?}");
         }
+        let divides = "select count(*) from line, item, sent
+                       where s = 2 and line.o < sent.o and line.o >= sent.o - 1
+                       and i = item + 80 and sent.o / (line.n - 3) < 0";
+        assert_eq!(b.ok(divides).await, "[count]\n1");
     });
 }
 

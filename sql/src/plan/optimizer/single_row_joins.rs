@@ -89,7 +89,17 @@ impl<'p> InnerJoins<'p> {
             has([Operator::Eq, Operator::Lt, Operator::LtEq])
                 && has([Operator::Eq, Operator::Gt, Operator::GtEq])
         };
-        let rows = (0..keys.len()).filter(|at| keys[*at] == Some(Key::Whole));
+        // Any other condition on the row might fail for rows that the other joins would have removed.
+        let is_only_compared = |row: &LogicalPlan| {
+            let uses_row = |it: &&Expr| {
+                it.column_refs().into_iter().any(|column| row.schema().has_column(column))
+            };
+            let is_comparison =
+                |it| comparisons(it).into_iter().any(|(.., value)| uses_only(value, &[row]));
+            self.conditions.iter().filter(uses_row).all(is_comparison)
+        };
+        let rows = (0..keys.len())
+            .filter(|at| keys[*at] == Some(Key::Whole) && is_only_compared(self.inputs[*at]));
         rows.flat_map(|row| (0..keys.len()).map(move |table| [row, table])).find(is_bounded)
     }
 
