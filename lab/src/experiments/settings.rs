@@ -161,7 +161,7 @@ pub struct Settings {
     pub replicas: u8,
     /// The region that leads the tablets; the first one, if none is named.
     pub leader: String,
-    /// Whether the cluster spreads replicas and leaders evenly over the nodes that placement allows.
+    /// Whether the cluster spreads replicas evenly and places leaders by their load.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub balance: bool,
     /// The uncertainty of clocks: half of TrueTime's interval.

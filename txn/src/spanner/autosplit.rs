@@ -248,20 +248,21 @@ async fn split_by_load(node: &Arc<Node>, tablet: &Tablet, policy: &mut Policy) -
 
 /// Fails if a split at `key` would abort a long-running transaction. One that has locked only some of
 /// the new tablet's keys counts only while the policy is patient, because others may follow it for ever.
-fn check_no_long_transaction(leader: &Leader, policy: &Policy, key: &[u8]) -> Result<()> {
+fn check_no_long_transaction(leader: &Leader, policy: &mut Policy, key: &[u8]) -> Result<()> {
     let starts = match policy.is_patient() {
         true => leader.locks.start_times_from(key),
         false => leader.locks.start_times_across(key),
     };
     let now = leader.context.clock.now().latest;
     if starts.into_iter().any(|began| LONG_RUNNING.contains(&now.since(began))) {
+        policy.yielded();
         return Err(leader.context.unavailable("a long transaction holds locks in it"));
     }
     Ok(())
 }
 
 /// Splits a tablet once the transactions that would lose their locks have ended.
-async fn split(node: &Arc<Node>, tablet: &Tablet, policy: &Policy, key: Vec<u8>) -> Result<()> {
+async fn split(node: &Arc<Node>, tablet: &Tablet, policy: &mut Policy, key: Vec<u8>) -> Result<()> {
     let leader = tablet.leader().await?;
     check_no_long_transaction(&leader, policy, &key)?;
     let child = node.new_tablet_id().await?;

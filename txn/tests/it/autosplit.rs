@@ -348,6 +348,28 @@ fn an_automatic_split_aborts_no_running_transaction() {
 }
 
 #[test]
+fn a_lock_wait_in_the_remaining_part_does_not_hold_up_a_split() {
+    run_setup(with(SplitOptions { split_size: Some(2_000), ..off() }), |cluster| async move {
+        cluster.create_tablet(1).await;
+        let node = cluster.node(1);
+        let (holder, waiter) = (begin(&node), begin(&node));
+        holder.get(vec![key(0)], Mode::Update, Wait::Forever).await.expect("locked");
+        let writes = async {
+            for k in 1..200 {
+                let (took, written) = cluster.time(put(&node, k, k)).await;
+                assert!(written.is_ok() && took < SECOND / 2, "{written:?} after {took:?}");
+                node.env().sleep(SECOND / 50).await;
+            }
+            assert!(count(&node).await > 1);
+            holder.roll_back();
+        };
+        let (locked, ()) =
+            futures::join!(waiter.get(vec![key(0)], Mode::Update, Wait::Forever), writes);
+        locked.expect("the split has not aborted it");
+    });
+}
+
+#[test]
 fn a_large_write_that_waits_for_a_split_is_divided_again() {
     let splits = SplitOptions { split_size: Some(2_000), ..off() };
     run_setup(Setup { piece: 400, ..with(splits) }, |cluster| async move {

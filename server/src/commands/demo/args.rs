@@ -99,7 +99,7 @@ pub struct DemoArgs {
     /// When tablets split and merge by themselves.
     #[command(flatten)]
     pub splits: SplitArgs,
-    /// Spread replicas and leaders evenly over the nodes that their placements allow
+    /// Spread replicas evenly and place leaders by their load, as far as placements allow
     #[arg(long)]
     pub balance: bool,
     /// Stop a node whose clock is provably outside its uncertainty, as a real cluster does

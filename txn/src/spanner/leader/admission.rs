@@ -50,13 +50,13 @@ impl Admission {
         admits.then(|| Admitted(Arc::clone(&self.admitted)))
     }
 
-    /// Starts a drain, and waits up to `DRAIN_TIMEOUT` until no admitted request is in progress and
-    /// `is_idle` holds. From then until the returned guard is dropped, the tablet admits only
+    /// Starts a drain, and waits up to `DRAIN_TIMEOUT` until `is_idle` holds, which is given the number
+    /// of admitted requests in progress. From then until the returned guard is dropped, the tablet admits only
     /// transactions that already have locks or votes in it.
     pub(super) async fn drain(
         &self,
         context: &TabletContext,
-        is_idle: impl Fn(Moment) -> bool,
+        is_idle: impl Fn(Moment, usize) -> bool,
     ) -> Draining {
         let TabletContext { env, clock, .. } = context;
         let draining = {
@@ -70,7 +70,7 @@ impl Admission {
         loop {
             {
                 let (now, mut cutoff) = (env.moment(), lock(&self.cutoff));
-                if now > deadline || Arc::strong_count(&self.admitted) == 1 && is_idle(now) {
+                if now > deadline || is_idle(now, Arc::strong_count(&self.admitted) - 1) {
                     *cutoff = Timestamp::MIN;
                     break;
                 }

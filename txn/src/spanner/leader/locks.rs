@@ -359,6 +359,11 @@ impl Locks {
         victims.into_iter().filter_map(|txn| Some(table.age_of(txn)?.began)).collect()
     }
 
+    /// The number of requests that wait for a lock.
+    pub(crate) fn waiting(&self) -> usize {
+        lock(&self.state).table.waiting_requests()
+    }
+
     /// Whether a transaction has any locks here.
     pub(crate) fn knows(&self, txn: TxnId) -> bool {
         lock(&self.state).table.knows(txn)

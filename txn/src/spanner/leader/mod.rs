@@ -291,7 +291,7 @@ impl Leader {
         self.term.outcome(proposal).await.map(drop)
     }
 
-    /// Admits a request, or returns `None` if it must wait for a leadership transfer. During
+    /// Admits a request, or returns `None` if it must wait for a transfer or a split. During
     /// `drain`, a transaction is admitted if it began before the drain, or already has locks or is
     /// being coordinated here. Once `drain` stops waiting, an early start no longer suffices.
     pub(crate) fn admit(&self, txn: TxnId, began: Timestamp) -> Option<Admitted> {
@@ -303,10 +303,8 @@ impl Leader {
     /// in this tablet. Admission resumes when the returned guard is dropped.
     pub(crate) async fn drain(&self) -> Draining {
         let has_votes = |now| self.coordinator.with(|it| it.is_collecting(now, DRAIN_TIMEOUT / 2));
-        let draining = self
-            .admission
-            .drain(&self.context, |now| self.locks.is_empty() && !has_votes(now))
-            .await;
+        let is_idle = |now, requests| requests == 0 && self.locks.is_empty() && !has_votes(now);
+        let draining = self.admission.drain(&self.context, is_idle).await;
         // This leader's two-phase commit votes may have allowed commit timestamps up to the end of
         // its lease. `highest_reserved` covers those timestamps, and the next leader must start
         // above it. Wait for the clock to reach it. Otherwise the next leader would accept only
@@ -321,6 +319,10 @@ impl Leader {
 
     /// As [`Self::drain`], but waits only for the transactions that a split at `key` would abort.
     pub(crate) async fn drain_for_split(&self, key: &[u8]) -> Draining {
-        self.admission.drain(&self.context, |_| self.locks.start_times_from(key).is_empty()).await
+        // The keys of a request are not known until it has its locks, or waits for them.
+        let is_idle = |_, requests| {
+            requests <= self.locks.waiting() && self.locks.start_times_from(key).is_empty()
+        };
+        self.admission.drain(&self.context, is_idle).await
     }
 }

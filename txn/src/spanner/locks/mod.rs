@@ -330,6 +330,10 @@ impl LockTable {
         self.pin(owner);
     }
 
+    pub(crate) fn waiting_requests(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(crate) fn age_of(&self, owner: TxnId) -> Option<Age> {
         self.owners.get(&owner).map(|it| it.age)
     }

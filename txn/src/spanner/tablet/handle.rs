@@ -159,7 +159,7 @@ impl Tablet {
     }
 
     /// [`Self::stable_leader`], but a new transaction waits while the leader is *draining*: letting
-    /// its running transactions finish before a leadership transfer.
+    /// its running transactions finish before a leadership transfer or an automatic split.
     pub(crate) async fn admit(&self, txn: TxnMeta) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.stable_leader().await?;

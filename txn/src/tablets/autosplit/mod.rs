@@ -147,7 +147,8 @@ pub(crate) struct Policy {
     merge_again: Moment,
     /// The earliest time for any action, after a failure.
     again: Moment,
-    failures: u32,
+    /// How often a split has yielded to a long-running transaction.
+    yields: u32,
 }
 
 impl Policy {
@@ -159,7 +160,7 @@ impl Policy {
             load_again: None,
             merge_again: now,
             again: now,
-            failures: 0,
+            yields: 0,
         }
     }
 
@@ -246,12 +247,16 @@ impl Policy {
     /// Records that a split or merge has failed.
     pub(crate) fn failed(&mut self, now: Moment) {
         self.again = now.plus(RETRY);
-        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Records that a split has yielded to a long-running transaction.
+    pub(crate) fn yielded(&mut self) {
+        self.yields = self.yields.saturating_add(1);
     }
 
     /// Whether a split should still yield to every long-running transaction.
     pub(crate) fn is_patient(&self) -> bool {
-        self.failures < PATIENCE
+        self.yields < PATIENCE
     }
 }
 

@@ -148,7 +148,8 @@ async fn divide_and_lock(
         Some(_) => Vec::new(),
         None => writes.into_changes()?.into_values().collect(),
     };
-    let mut retry = Retry::new(&txn.node, RETRY_TIMEOUT);
+    // The deadline does not count the first wait for the locks.
+    let mut retry = None;
     loop {
         let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
         match &spilled {
@@ -169,7 +170,7 @@ async fn divide_and_lock(
         let Some(moved) = try_join_all(locks).await?.into_iter().flatten().next() else {
             return Ok(parts);
         };
-        retry.back_off(moved).await?;
+        retry.get_or_insert_with(|| Retry::new(&txn.node, RETRY_TIMEOUT)).back_off(moved).await?;
         in_memory = parts.into_values().flat_map(|share| share.in_memory).collect();
         in_memory.sort_by(|a, b| a.key().cmp(b.key()));
     }
