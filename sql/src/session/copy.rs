@@ -34,7 +34,7 @@ const GROUP: (usize, usize) = (1_000, 1 << 20);
 /// A batch that is committed has no more bytes, however many rows it was to have.
 const LARGEST_BATCH: usize = 16 << 20;
 
-/// After so many rows the transaction locks all of the table, in place of every row.
+/// After so many rows the transaction tries to lock the whole table, in place of every row.
 const MANY: u64 = 10_000;
 
 /// The rows of a COPY ... FROM STDIN, on their way into their table.
@@ -50,7 +50,8 @@ pub(crate) struct CopyIn {
     taken: u64,
     /// So many rows are committed at a time.
     batch: Option<usize>,
-    locked: bool,
+    /// After how many rows it next tries to lock the table. `None` once it has that lock.
+    escalates_at: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -109,9 +110,10 @@ impl CopyIn {
         self.progress.continues = !is_last && self.batch.is_none();
         let _busy = session.context.client().map(ClientSession::busy);
         let explain = session.context.conflict_explainer();
-        if self.batch.is_none() && self.taken >= MANY && !self.locked {
-            write::lock_copied(&session.context, &self.rows).await.map_err(&explain)?;
-            self.locked = true;
+        if !is_last && self.escalates_at.is_some_and(|rows| self.taken >= rows) {
+            let is_locked =
+                write::try_lock_copied(&session.context, &self.rows).await.map_err(&explain)?;
+            self.escalates_at = (!is_locked).then_some(self.taken + MANY);
         }
         let added =
             write::copy(&mut session.context, &self.rows, &self.progress, self.batch.is_some())
@@ -174,9 +176,10 @@ impl<'a> Copy<'a> {
         };
         let (table, columns) = (table.clone(), columns.clone());
         let rows = Copied { table, columns, names, filter, rows: Vec::new() };
-        let (progress, bytes, count, taken, locked) = Default::default();
+        let (progress, bytes, count, taken) = Default::default();
+        let escalates_at = batch.is_none().then_some(MANY);
         session.copying =
-            Some(CopyIn { rows, progress, reader, bytes, count, taken, batch, locked });
+            Some(CopyIn { rows, progress, reader, bytes, count, taken, batch, escalates_at });
         Ok(Outcome::CopyIn { columns: width, binary })
     }
 

@@ -1,12 +1,14 @@
 //! Inserts the rows of COPY FROM.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{display, whole_table};
 use meridian_sql_types::assign::assign;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, binary, text};
+use meridian_txn::{TxnError, Wait};
 
 use super::run::{Invocation, block_txn, run_alone, run_in};
 use super::triggers::TriggerQueue;
@@ -110,15 +112,18 @@ fn parse(
     Ok(row)
 }
 
-/// Keeps others out of a table of which very many rows are added: one lock in place of theirs.
-pub(crate) async fn lock_copied(
+/// Locks a table to which very many rows are added, which saves a lock for each. Returns false if
+/// another transaction uses the table. Waiting for it would deadlock with a second COPY.
+pub(crate) async fn try_lock_copied(
     context: &StatementContext,
     copied: &Copied,
-) -> Result<(), SqlError> {
+) -> Result<bool, SqlError> {
     let table = copied_table(&context.scope(), &copied.table)?;
-    let Some(txn) = context.block_txn() else { return Ok(()) };
-    let locked = txn.lock(&whole_table(&table), context.lock_wait()).await;
-    locked.map_err(|error| txn_error(&error))
+    let Some(txn) = context.block_txn() else { return Ok(true) };
+    match txn.lock(&whole_table(&table), Wait::For(Duration::ZERO)).await {
+        Err(TxnError::Locked) => Ok(false),
+        locked => locked.map(|()| true).map_err(|error| txn_error(&error)),
+    }
 }
 
 fn adding<'a>(

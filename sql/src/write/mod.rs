@@ -22,7 +22,7 @@ mod violations;
 mod work;
 mod writer;
 
-pub(crate) use copy_from::{CopyProgress, copy, lock_copied};
+pub(crate) use copy_from::{CopyProgress, copy, try_lock_copied};
 pub(crate) use deferred::check_deferred;
 pub(crate) use run::{count, run};
 pub(crate) use triggers::fire_for_truncate;

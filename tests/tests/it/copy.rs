@@ -31,6 +31,32 @@ async fn copy_out(client: &Client, sql: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_sessions_load_one_table_at_once() {
+    let server = Server::local().await;
+    let clients = [server.connect(1).await, server.connect(2).await];
+    clients[0].batch_execute("CREATE TABLE loaded (k int PRIMARY KEY)").await.expect("it runs");
+    // Each has locked a row before the other wants the whole table.
+    for (client, key) in clients.iter().zip([-1, -2]) {
+        client
+            .batch_execute(&format!("BEGIN; INSERT INTO loaded VALUES ({key})"))
+            .await
+            .expect("it runs");
+    }
+    let load = async |number: usize| {
+        let rows: String = (0..11_500).map(|row| format!("{}\n", row * 2 + number)).collect();
+        assert_eq!(copy_in(&clients[number], "COPY loaded FROM STDIN", &[rows]).await, Ok(11_500));
+    };
+    futures::join!(load(0), load(1));
+    for client in &clients {
+        client.batch_execute("COMMIT").await.expect("it commits");
+    }
+    assert_eq!(
+        copy_out(&clients[0], "COPY (SELECT count(*) FROM loaded) TO STDOUT").await,
+        "23002\n"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rows_are_copied_in_and_out() {
     let server = Server::local().await;
     let client = server.connect(1).await;
