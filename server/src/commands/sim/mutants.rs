@@ -131,7 +131,8 @@ const ALL: &[Mutant] = &[
     ),
     mutant("absences-not-validated", "nobody asks whether what was missing is there", Calvin, 100),
     mutant("forgotten-is-aborted", "a forgotten outcome counts as an abort", CommitWait, 400)
-        .under(Kind::Outages),
+        .under(Kind::Outages)
+        .with_workload("lists"),
     mutant("purge-in-two-steps", "a log is purged by two writes, unrepaired", CommitWait, 400)
         .under(Kind::Disks),
     mutant("deadline-ignores-size", "an append gets a fixed time", CommitWait, 100)
