@@ -13,13 +13,13 @@ fn method(name: &str, route: &str, request: &str, response: &str) -> MethodBuild
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    let stream = method("stream", "Stream", "Frame", "Frame").client_streaming().server_streaming();
+    let streaming = |method: MethodBuilder| method.client_streaming().server_streaming().build();
     let mesh = Service::builder()
         .name("Mesh")
         .package("meridian.mesh.v1")
         .method(method("meet", "Meet", "MeetRequest", "MeetResponse").build())
-        .method(method("call", "Call", "CallRequest", "CallResponse").build())
-        .method(stream.build())
+        .method(streaming(method("calls", "Calls", "CallRequest", "CallResponse")))
+        .method(streaming(method("stream", "Stream", "Frame", "Frame")))
         .build();
     Builder::new().compile(&[mesh]);
 }

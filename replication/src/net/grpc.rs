@@ -3,8 +3,8 @@
 //!
 //! A node is a client of every other node (through [`GrpcTransport`], which connects when it first
 //! has something to send, and again whenever the connection is gone) and a server for all of them
-//! ([`GrpcTransport::serve`]). The messages are in `grpc/proto.rs`; who sends what to which
-//! service is in the metadata.
+//! ([`GrpcTransport::serve`]). The messages are in `grpc/proto.rs`. Small calls share one
+//! standing stream on their connection (`grpc/calls.rs`).
 //!
 //! Which errors say that a request was certainly not executed: those of connecting, and those that
 //! this server gives before it has called the service, marked as ours in the metadata. Whatever
@@ -45,6 +45,7 @@ use super::{
     ServiceName, Transport, check_size,
 };
 
+mod calls;
 mod delay;
 mod identity;
 mod peer;
@@ -53,10 +54,11 @@ mod proto;
 mod server;
 mod tls;
 
+use calls::CallStream;
 use delay::{delayed, pass};
 use identity::{Beginning, check_version};
 use peer::{Client, Connected, Peers};
-use proto::{CallRequest, Frame, MeetRequest};
+use proto::{Frame, MeetRequest};
 use server::MeshNode;
 
 #[doc(hidden)]
@@ -229,7 +231,9 @@ impl GrpcTransport {
     /// When no node can be reached there, or it refuses this one.
     pub async fn identify(&self, address: &str, deadline: Duration) -> Result<NodeId, MeetError> {
         let asking = async {
-            let mut client = peer::dial(self.0.passport.as_deref(), ANYONE, address).await?;
+            let mut client =
+                peer::dial(self.0.passport.as_deref(), (ANYONE, TrafficClass::Requests), address)
+                    .await?;
             let mut request = Request::new(MeetRequest::default());
             self.sign(request.metadata_mut(), ANYONE)?;
             let answer =
@@ -448,20 +452,26 @@ impl Transport for GrpcTransport {
         };
         let latency = self.latency(to);
         let size = request.len();
-        let request = self.address(to, service, CallRequest { payload: request })?;
-        let mut client = connected.client.clone();
+        let open = || {
+            let mut signed = MetadataMap::new();
+            self.sign(&mut signed, to)?;
+            Ok(CallStream::open(&home.env, connected.client.clone(), to, signed))
+        };
         let exchange = async {
             pass(&home.env, latency.there).await;
             traffic.count(to, size);
-            let answer = client.call(request).await;
+            // A stream of its own gives a large request a flow-control window of its own.
+            let calls = if class == TrafficClass::Bulk {
+                Arc::new(open()?)
+            } else {
+                connected.calls(open)?
+            };
+            let answer = calls.call(service, request).await;
             pass(&home.env, latency.back).await;
-            answer
+            answer.map_err(|status| self.failed(&status, to, service, &connected))
         };
-        match home.env.timeout(give_up.since(home.env.moment()), exchange).await {
-            Ok(Ok(response)) => Ok(response.into_inner().payload),
-            Ok(Err(status)) => Err(self.failed(&status, to, service, &connected)),
-            Err(Elapsed) => Err(NetError::DeadlineExceeded { to, deadline }),
-        }
+        let answer = home.env.timeout(give_up.since(home.env.moment()), exchange).await;
+        answer.unwrap_or(Err(NetError::DeadlineExceeded { to, deadline }))
     }
 
     async fn open(

@@ -19,6 +19,7 @@ use meridian_truetime::env::{Env, EnvironmentExt};
 use tokio::sync::watch;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
+use super::calls::CallStream;
 use super::identity::{MeetError, NodeIdentity};
 use super::proto::mesh_client::MeshClient;
 use super::tls::is_tls_failure;
@@ -28,6 +29,9 @@ use crate::net::{MAX_MESSAGE, NetError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The flow-control window for the answers of a stream that many calls share.
+const SHARED_WINDOW: u32 = 32 * WINDOW;
+
 /// An idle peer is pinged this often, and given up if it doesn't answer in time: after some five
 /// seconds in all.
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -36,7 +40,10 @@ pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) type Client = MeshClient<Channel>;
 
 /// An attempt to connect: nothing while it lasts, then the connection or why there is none.
-type Attempt = watch::Receiver<Option<Result<Client, MeetError>>>;
+type Attempt = watch::Receiver<Option<Result<(Client, SharedCalls), MeetError>>>;
+
+/// The stream for the calls on a connection, once there has been a call.
+type SharedCalls = Arc<Mutex<Option<Arc<CallStream>>>>;
 
 /// What is said first on a connection.
 pub(super) type Greeting = BoxFuture<'static, Result<(), MeetError>>;
@@ -55,7 +62,22 @@ struct Peer {
 /// A connection, as long as it is the one in use.
 pub(super) struct Connected {
     pub client: Client,
+    calls: SharedCalls,
     attempt: Attempt,
+}
+
+impl Connected {
+    /// The connection's stream for calls, which is opened if there is none or it has ended.
+    pub fn calls(
+        &self,
+        open: impl FnOnce() -> Result<CallStream, NetError>,
+    ) -> Result<Arc<CallStream>, NetError> {
+        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        match calls.as_ref().filter(|calls| calls.is_open()) {
+            Some(calls) => Ok(Arc::clone(calls)),
+            None => Ok(Arc::clone(calls.insert(Arc::new(open()?)))),
+        }
+    }
 }
 
 impl Peers {
@@ -108,7 +130,8 @@ impl Peers {
             match peer.attempts.get(&class).filter(|attempt| !failed(attempt)) {
                 Some(attempt) => attempt.clone(),
                 None => {
-                    let attempt = begin(env, passport.cloned(), to, peer.address.clone(), greet);
+                    let attempt =
+                        begin(env, passport.cloned(), (to, class), peer.address.clone(), greet);
                     peer.attempts.insert(class, attempt.clone());
                     attempt
                 }
@@ -123,7 +146,7 @@ impl Peers {
                 break Err(NetError::unreachable(to, "this node has stopped").into());
             }
         };
-        Ok(Connected { client: result?, attempt })
+        result.map(|(client, calls)| Connected { client, calls, attempt })
     }
 
     /// The connection has failed: whoever comes next makes another.
@@ -145,15 +168,15 @@ fn unknown(to: NodeId) -> NetError {
 fn begin(
     env: &Env,
     passport: Option<Arc<NodeIdentity>>,
-    to: NodeId,
+    (to, class): (NodeId, TrafficClass),
     address: String,
     greet: impl FnOnce(Client) -> Greeting + Send + 'static,
 ) -> Attempt {
     let (tell, attempt) = watch::channel(None);
     env.spawn(async move {
         let greeted = async {
-            let client = dial(passport.as_deref(), to, &address).await?;
-            greet(client.clone()).await.map(|()| client)
+            let client = dial(passport.as_deref(), (to, class), &address).await?;
+            greet(client.clone()).await.map(|()| (client, SharedCalls::default()))
         };
         tell.send_replace(Some(greeted.await));
     });
@@ -163,7 +186,7 @@ fn begin(
 /// Opens a connection to a node, or to [`ANYONE`] at an address.
 pub(super) async fn dial(
     passport: Option<&NodeIdentity>,
-    to: NodeId,
+    (to, class): (NodeId, TrafficClass),
     address: &str,
 ) -> Result<Client, NetError> {
     let tls =
@@ -171,7 +194,8 @@ pub(super) async fn dial(
     let endpoint = endpoint(address, tls).map_err(|error| {
         NetError::unreachable(to, format!("bad address {address:?}: {}", innermost(&error)))
     })?;
-    let channel = endpoint.connect().await.map_err(|error| {
+    let window = if class == TrafficClass::Bulk { WINDOW } else { SHARED_WINDOW };
+    let channel = endpoint.initial_stream_window_size(window).connect().await.map_err(|error| {
         let reason = innermost(&error);
         if let Some(passport) = passport.filter(|_| is_tls_failure(&error)) {
             passport.complain(&format!("the TLS handshake with {address} failed: {reason}"));
@@ -194,7 +218,6 @@ fn endpoint(
     Ok(endpoint
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(MAX_FRAME)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)

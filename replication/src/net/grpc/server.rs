@@ -2,22 +2,25 @@
 
 use std::future::Future;
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::future::{Either, select};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_storage::NodeId;
 use meridian_truetime::env::{EnvironmentExt, Work};
 use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::calls::Answers;
 use super::identity::{Beginning, Claim, NodeIdentity, check_version};
 use super::peer::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use super::proto::mesh_server::{Mesh, MeshServer};
@@ -40,8 +43,9 @@ pub(super) struct MeshNode {
 }
 
 /// As it is while it serves.
+#[derive(Clone)]
 struct Serving {
-    node: MeshNode,
+    node: Arc<MeshNode>,
     stopping: watch::Receiver<bool>,
 }
 
@@ -55,7 +59,7 @@ impl MeshNode {
         let env = Arc::clone(&self.home.env);
         let tls = self.passport.as_deref().and_then(NodeIdentity::tls).cloned();
         let (stop, mut stopping) = watch::channel(false);
-        let serving = Serving { node: self, stopping: stopping.clone() };
+        let serving = Serving { node: Arc::new(self), stopping: stopping.clone() };
         let mesh = MeshServer::new(serving)
             .max_decoding_message_size(MAX_MESSAGE + ENVELOPE)
             .max_encoding_message_size(MAX_MESSAGE + ENVELOPE);
@@ -158,6 +162,50 @@ impl MeshNode {
         let service = self.home.service(name, from).map_err(|error| status(&error))?;
         Ok((from, service))
     }
+
+    /// Executes a request. The caller is admitted again, because it may have been removed from the cluster
+    /// since it opened its stream.
+    async fn execute(&self, caller: &Request<()>, request: CallRequest) -> Result<Bytes, Status> {
+        let (from, here) = (self.admit(caller)?, self.home.id);
+        let service = self.home.service(&request.service, from).map_err(|error| status(&error))?;
+        self.home.env.work(Work::Request).await;
+        let executed = AssertUnwindSafe(local::execute(&*service, here, from, request.payload));
+        let answer = executed.catch_unwind().await.unwrap_or_else(|_| Err(local::gave_up(here)));
+        let answer = answer.map_err(|error| status(&error))?;
+        self.traffic.count(from, answer.len());
+        Ok(answer)
+    }
+}
+
+impl Serving {
+    /// Executes each request of a stream in a task. Once the server is stopping, it refuses new requests
+    /// until the last of those tasks has answered.
+    async fn serve_calls(
+        mut self,
+        caller: Request<()>,
+        mut requests: Streaming<CallRequest>,
+        answers: Answers,
+    ) {
+        let caller = Arc::new(caller);
+        // The only change is to true.
+        let mut stop = std::pin::pin!(self.stopping.changed());
+        while let Either::Right((Some(Ok(request)), _)) =
+            select(stop.as_mut(), requests.next()).await
+        {
+            let (node, caller) = (Arc::clone(&self.node), Arc::clone(&caller));
+            let answers = answers.clone();
+            self.node.home.env.spawn(async move {
+                answers.send(request.number, node.execute(&caller, request).await).await;
+            });
+        }
+        let answers = answers.downgrade();
+        while let Some(Ok(request)) = requests.next().await
+            && let Some(answers) = answers()
+        {
+            let refusal = NetError::unreachable(self.node.home.id, "the node is stopping");
+            answers.send(request.number, Err(status(&refusal))).await;
+        }
+    }
 }
 
 #[async_trait]
@@ -185,21 +233,18 @@ impl Mesh for Serving {
         }))
     }
 
-    async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let (from, service) = self.node.addressed(&request)?;
-        let request = request.into_inner().payload;
-        let here = self.node.home.id;
-        let work = self.node.home.env.work(Work::Request);
-        let (done, answer) = oneshot::channel();
-        // In a task of its own, because this future is dropped when the caller gives up.
-        self.node.home.env.spawn(async move {
-            work.await;
-            let _ = done.send(local::execute(&*service, here, from, request).await);
-        });
-        let answer = answer.await.unwrap_or_else(|_| Err(local::gave_up(here)));
-        let payload = answer.map_err(|error| status(&error))?;
-        self.node.traffic.count(from, payload.len());
-        Ok(Response::new(CallResponse { payload }))
+    type CallsStream = BoxStream<'static, Result<CallResponse, Status>>;
+
+    async fn calls(
+        &self,
+        request: Request<Streaming<CallRequest>>,
+    ) -> Result<Response<Self::CallsStream>, Status> {
+        self.node.admit(&request)?;
+        let (metadata, extensions, requests) = request.into_parts();
+        let caller = Request::from_parts(metadata, extensions, ());
+        let (answers, responses) = Answers::new();
+        self.node.home.env.spawn(self.clone().serve_calls(caller, requests, answers));
+        Ok(Response::new(responses))
     }
 
     type StreamStream = BoxStream<'static, Result<Frame, Status>>;

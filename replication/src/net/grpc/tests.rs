@@ -208,6 +208,43 @@ fn large_messages_pass_up_to_the_limit_and_not_beyond() {
 }
 
 #[test]
+fn concurrent_calls_share_a_stream_and_get_their_own_answers() {
+    real(async {
+        let (one, _two) = two().await;
+        let to = NodeId::new(2);
+        one.call(2, "hello").await.unwrap();
+        let connected = one.transport.reach(to, TrafficClass::Requests).await.unwrap();
+        let standing = || connected.calls(|| panic!("the stream has ended")).unwrap();
+        let first = standing();
+        // The larger answers come in pieces.
+        let request = |number: u8| Bytes::from(vec![number; usize::from(number % 4) * 70_000]);
+        let calls = (0..100).map(|number| first.call(ECHO, request(number)));
+        let all = futures::future::join_all(calls);
+        let (slow, failed, answers) = tokio::join!(one.call(2, "sleep"), one.call(2, "panic"), all);
+        assert_eq!((slow.unwrap(), failed.is_err()), (Bytes::from_static(b"sleep"), true));
+        for (number, answer) in (0..).zip(answers) {
+            assert!(answer.unwrap() == request(number), "{number}");
+        }
+        assert!(Arc::ptr_eq(&first, &standing()));
+    });
+}
+
+#[test]
+fn a_request_whose_caller_gives_up_before_it_is_sent_stays_unsent() {
+    // One thread, so that nothing is sent before this task waits.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let (one, two) = two().await;
+        one.call(2, "hello").await.unwrap();
+        for _ in 0..10 {
+            assert!(one.call(2, "dropped").now_or_never().is_none());
+        }
+        one.call(2, "sleep").await.unwrap();
+        assert_eq!(*two.echo.executed.borrow(), 2);
+    });
+}
+
+#[test]
 fn a_request_runs_to_its_end_although_its_caller_gave_up() {
     real(async {
         let (one, two) = two().await;
@@ -528,13 +565,14 @@ fn a_peer_of_another_protocol_version_is_refused_before_anything_runs() {
         let to = NodeId::new(2);
         let mut client = one.transport.reach(to, TrafficClass::Requests).await.unwrap().client;
         for (version, named) in [(None, "version 1"), (Some(99), "version 99")] {
-            let body = CallRequest { payload: Bytes::new() };
+            let call = proto::CallRequest { service: ECHO.to_owned(), ..Default::default() };
+            let body = futures::stream::iter([call]);
             let mut request = one.transport.address(to, ECHO, body).unwrap();
             request.metadata_mut().remove(PROTOCOL);
             if let Some(version) = version {
                 request.metadata_mut().insert(PROTOCOL, u32::into(version));
             }
-            let status = client.call(request).await.unwrap_err();
+            let status = client.calls(request).await.unwrap_err();
             assert_eq!(verdict(&status), Some(Verdict::Version));
             assert!(meaning(&status, to, ECHO).certainly_not_executed());
             assert!(status.message().contains(named), "{status}");
