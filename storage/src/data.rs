@@ -60,7 +60,7 @@ pub use self::batch::WriteBatch;
 use self::deleted::{DeletedSpans, Span};
 use self::estimate::Sizes;
 use self::file::{DataFile, Layers};
-use self::merge::Entries;
+use self::merge::{Entries, Entry};
 use self::rowkey::{RowKey, encode, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
 pub use self::scratch::Scratch;
@@ -170,9 +170,9 @@ impl DataStore {
             file.stop(error);
             return Err(error.clone());
         }
-        let counted = batch.counted();
+        let removed = batch.count_in(&self.shared.sizes);
         let wants_flush = file.commit(batch)?;
-        counted.tell(&self.shared.sizes);
+        self.shared.sizes.forget(&removed);
         if wants_flush {
             self.flush(Box::new(|_| {}));
         }
@@ -189,10 +189,10 @@ impl DataStore {
         first: WriteBatch,
         rest: &mut dyn Iterator<Item = WriteBatch>,
     ) -> Result<(), StorageError> {
-        let counted = first.counted();
+        let removed = first.count_in(&self.shared.sizes);
         let wants_flush =
             self.shared.file.write_through(&mut std::iter::once(first).chain(rest))?;
-        counted.tell(&self.shared.sizes);
+        self.shared.sizes.forget(&removed);
         if wants_flush {
             self.flush(Box::new(|_| {}));
         }
@@ -329,20 +329,17 @@ impl DataSnapshot {
     /// # Errors
     /// When the file can't be read; likewise below.
     pub fn get(&self, key: &[u8], at: Timestamp) -> Result<Option<Version>, StorageError> {
-        self.find(key, at, |ts, value| Version { ts, value: value.map(<[u8]>::to_vec) })
+        Ok(self.find(key, at)?.map(|entry| Version {
+            ts: split(entry.position()).1,
+            value: entry.value().map(<[u8]>::to_vec),
+        }))
     }
 
-    /// What `take` makes of the newest version of a key at or below `at`.
-    fn find<T>(
-        &self,
-        key: &[u8],
-        at: Timestamp,
-        take: impl FnOnce(Timestamp, Option<&[u8]>) -> T,
-    ) -> Result<Option<T>, StorageError> {
+    /// The newest version of a key at or below `at`.
+    fn find(&self, key: &[u8], at: Timestamp) -> Result<Option<Entry>, StorageError> {
         let oldest = encode(key, Timestamp::MIN);
         let versions = (Bound::Included(encode(key, at)), Bound::Included(oldest));
-        let found = reading(|| Entries::new(self, &versions, Direction::Forward)?.next())?;
-        Ok(found.map(|entry| take(split(entry.position()).1, entry.value())))
+        reading(|| Entries::new(self, &versions, Direction::Forward)?.next())
     }
 
     /// The timestamp of a key's newest version, tombstones included.
@@ -350,7 +347,7 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn newest(&self, key: &[u8]) -> Result<Option<Timestamp>, StorageError> {
-        self.find(key, Timestamp::MAX, |ts, _| ts)
+        Ok(self.find(key, Timestamp::MAX)?.map(|entry| split(entry.position()).1))
     }
 
     /// The rows of a range that exist at `at`, in the order of their keys or against it.
@@ -431,5 +428,12 @@ impl DataSnapshot {
     /// As for [`DataSnapshot::get`].
     pub fn size_or_measure(&self, range: &KeyRange) -> Result<Option<u64>, StorageError> {
         reading(|| self.inner.sizes.of(self, range))
+    }
+
+    /// The keys that divide a range into at most `parts` parts of similar size, each of about `min_bytes` or
+    /// more. It reads nothing, and divides only what [`DataSnapshot::size_of`] has measured before.
+    #[must_use]
+    pub fn split_points(&self, range: &KeyRange, parts: u64, min_bytes: u64) -> Vec<Vec<u8>> {
+        self.inner.sizes.split_points(range, parts, min_bytes)
     }
 }

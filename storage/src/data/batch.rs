@@ -106,21 +106,18 @@ impl WriteBatch {
         Some(KeyRange::new(keys().min()?, KeyRange::point(keys().max()?).end))
     }
 
-    /// What the batch does to the sizes of ranges.
-    pub(super) fn counted(&self) -> Counted {
-        let mut counted = Counted::default();
-        for change in &self.changes {
-            match change {
-                Change::Put { key, value, .. } => {
-                    counted.added.push((key.clone(), weight(key, value.as_deref())));
-                }
-                Change::ClearRange(range) | Change::CollectGarbage { range, .. } => {
-                    counted.removed.push(range.clone());
-                }
-                Change::PutRecord { .. } | Change::DeleteRecord { .. } => {}
+    /// Adds its versions to the sizes of ranges. Returns the ranges from which it removes versions.
+    pub(super) fn count_in(&self, sizes: &Sizes) -> Vec<KeyRange> {
+        let mut removed = Vec::new();
+        sizes.add(self.changes.iter().filter_map(|change| match change {
+            Change::Put { key, value, .. } => Some((key.as_slice(), weight(key, value.as_deref()))),
+            Change::ClearRange(range) | Change::CollectGarbage { range, .. } => {
+                removed.push(range.clone());
+                None
             }
-        }
-        counted
+            Change::PutRecord { .. } | Change::DeleteRecord { .. } => None,
+        }));
+        removed
     }
 
     /// About how much memory the batch would take in a memtable.
@@ -187,23 +184,6 @@ impl WriteBatch {
             count_removed(transaction, removed)?;
         }
         Ok(())
-    }
-}
-
-/// How a batch changes the sizes of ranges.
-#[derive(Debug, Default)]
-pub(super) struct Counted {
-    added: Vec<(Vec<u8>, u64)>,
-    removed: Vec<KeyRange>,
-}
-
-impl Counted {
-    /// Passes it on, once the batch is committed.
-    pub(super) fn tell(self, sizes: &Sizes) {
-        sizes.added(&self.added);
-        for range in &self.removed {
-            sizes.forget(range);
-        }
     }
 }
 

@@ -33,23 +33,48 @@ impl Sizes {
         Self { buckets: Mutex::new(BTreeMap::from([(Vec::new(), None)])) }
     }
 
-    /// Versions were written: their keys, and how much each occupies.
-    pub(super) fn added(&self, versions: &[(Vec<u8>, u64)]) {
+    /// Counts new versions, given by their keys and how much each occupies.
+    pub(super) fn add<'k>(&self, versions: impl Iterator<Item = (&'k [u8], u64)>) {
         let mut buckets = self.lock();
         for (key, bytes) in versions {
-            let through = (Bound::Unbounded, Bound::Included(key.as_slice()));
+            let through = (Bound::Unbounded, Bound::Included(key));
             if let Some((_, size)) = buckets.range_mut::<[u8], _>(through).next_back() {
                 *size = size.map(|size| size + bytes).filter(|size| *size < 2 * BUCKET);
             }
         }
     }
 
-    /// Something was removed from the range.
-    pub(super) fn forget(&self, range: &KeyRange) {
-        let mut buckets = self.lock();
-        for bucket in overlapping(&buckets, range) {
-            buckets.insert(bucket, None);
+    /// Something was removed from these ranges.
+    pub(super) fn forget(&self, ranges: &[KeyRange]) {
+        for range in ranges {
+            let mut buckets = self.lock();
+            for bucket in overlapping(&buckets, range) {
+                buckets.insert(bucket, None);
+            }
         }
+    }
+
+    /// See [`DataSnapshot::split_points`]. An unknown bucket is taken to have the usual size.
+    pub(super) fn split_points(
+        &self,
+        range: &KeyRange,
+        parts: u64,
+        min_bytes: u64,
+    ) -> Vec<Vec<u8>> {
+        let buckets = self.lock();
+        let starts = overlapping(&buckets, range);
+        let size = |start: &Vec<u8>| buckets.get(start).copied().flatten().unwrap_or(BUCKET);
+        let total: u64 = starts.iter().map(size).sum();
+        let parts = parts.min(total / min_bytes.max(1)).max(1);
+        let (mut points, mut before) = (Vec::new(), 0);
+        for start in starts {
+            let (next, own) = (points.len() as u64 + 1, size(&start));
+            if next < parts && before > 0 && before + own / 2 >= total * next / parts {
+                points.push(start);
+            }
+            before += own;
+        }
+        points
     }
 
     /// What a range holds. If some bucket of it is unknown, measures one instead, or the first part

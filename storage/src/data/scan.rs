@@ -62,7 +62,7 @@ pub struct Scan {
 
 /// What a scan finds under a key.
 enum Found {
-    Row(Timestamp, Vec<u8>),
+    Row(Entry),
     /// The key's newest version is a tombstone with this timestamp.
     Deleted(Timestamp),
     /// The scan sees no row, but a later one may, here or under a key that was just passed.
@@ -70,9 +70,9 @@ enum Found {
 }
 
 impl Found {
-    fn of(ts: Timestamp, value: Option<&[u8]>, has_newer: bool) -> Self {
-        match value {
-            Some(value) => Self::Row(ts, value.to_vec()),
+    fn of(ts: Timestamp, entry: Entry, has_newer: bool) -> Self {
+        match entry.value() {
+            Some(_) => Self::Row(entry),
             None if has_newer => Self::Hidden,
             None => Self::Deleted(ts),
         }
@@ -102,7 +102,23 @@ impl Scan {
         })
     }
 
-    fn next_row(&mut self) -> Result<Option<Row>, StorageError> {
+    /// Passes the key and value of each row to `visit` without copying them, while that returns true.
+    ///
+    /// # Errors
+    /// When the file can't be read.
+    pub fn visit(
+        mut self,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        reading(|| {
+            while let Some(entry) = self.next_row()?
+                && visit(&self.key, entry.value().unwrap_or_default())
+            {}
+            Ok(())
+        })
+    }
+
+    fn next_row(&mut self) -> Result<Option<Entry>, StorageError> {
         loop {
             let found = match self.direction {
                 Direction::Forward => self.forward()?,
@@ -116,9 +132,7 @@ impl Scan {
             }
             self.snapshot.record_deleted(self.run.end(None));
             match found {
-                Some(Found::Row(ts, value)) => {
-                    return Ok(Some(Row { key: self.key.clone(), ts, value }));
-                }
+                Some(Found::Row(entry)) => return Ok(Some(entry)),
                 Some(Found::Deleted(_) | Found::Hidden) => {}
                 None => return Ok(None),
             }
@@ -170,7 +184,7 @@ impl Scan {
             self.decided = true;
             self.key.clear();
             self.key.extend_from_slice(key);
-            return Ok(Some(Found::of(ts, entry.value(), has_newer)));
+            return Ok(Some(Found::of(ts, entry, has_newer)));
         }
     }
 
@@ -202,22 +216,17 @@ impl Scan {
             newest = Some((ts, entry));
             next = self.entries.next()?;
         }
-        Ok(Some(
-            newest.map_or(Found::Hidden, |(ts, entry)| Found::of(ts, entry.value(), has_newer)),
-        ))
+        Ok(Some(newest.map_or(Found::Hidden, |(ts, entry)| Found::of(ts, entry, has_newer))))
     }
 
     /// Finds the current key's version with a seek.
     fn look_up(&self) -> Result<Found, StorageError> {
-        let Some(version) = self.snapshot.get(&self.key, self.at)? else {
+        let Some(entry) = self.snapshot.find(&self.key, self.at)? else {
             return Ok(Found::Hidden);
         };
-        Ok(match version.value {
-            Some(value) => Found::Row(version.ts, value),
-            None => {
-                Found::of(version.ts, None, self.snapshot.newest(&self.key)? > Some(version.ts))
-            }
-        })
+        let ts = split(entry.position()).1;
+        let has_newer = entry.value().is_none() && self.snapshot.newest(&self.key)? > Some(ts);
+        Ok(Found::of(ts, entry, has_newer))
     }
 
     /// Goes to the last entry before the newest version that the key can have.
@@ -237,7 +246,11 @@ impl Iterator for Scan {
         }
         let row = reading(|| self.next_row());
         self.failed = row.is_err();
-        row.transpose()
+        let copy = |entry: Entry| {
+            let (key, ts) = split(entry.position());
+            Row { key: key.to_vec(), ts, value: entry.value().unwrap_or_default().to_vec() }
+        };
+        row.map(|entry| entry.map(copy)).transpose()
     }
 }
 

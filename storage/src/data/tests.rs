@@ -523,3 +523,21 @@ fn the_head_of_a_queue_costs_the_same_after_many_deletions() {
         });
     }
 }
+
+#[test]
+fn a_measured_range_is_divided_into_parts_of_similar_size() {
+    in_virtual_time(|env, disk| async move {
+        let (store, mut batch) = (open(&env, &disk), WriteBatch::new());
+        for key in 0..128_u8 {
+            batch.put([key], at(1), Some(vec![0; 64 << 10]));
+        }
+        store.commit(batch).expect("committed");
+        let (snapshot, all) = (store.snapshot().expect("readable"), KeyRange::all());
+        assert!(snapshot.split_points(&all, 4, 1 << 20).is_empty());
+        snapshot.size_of(&all).expect("readable");
+        assert_eq!(snapshot.split_points(&all, 4, 1 << 20), [[32], [64], [96]]);
+        assert_eq!(snapshot.split_points(&all, 4, 3 << 20), [[64]]);
+        assert_eq!(snapshot.split_points(&KeyRange::new([70], None), 2, 1 << 20), [[96]]);
+        assert!(snapshot.split_points(&KeyRange::point([32]), 4, 1).is_empty());
+    });
+}
