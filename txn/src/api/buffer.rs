@@ -67,18 +67,24 @@ impl WriteBuffer {
     /// Moves the changes in memory to the scratch file, if the buffer already has one.
     fn spill_rest(&mut self) -> Result<()> {
         if let Some(spilled) = &mut self.spilled {
-            let changes = self.changes.iter().map(|(key, change)| (&key[..], Some(change)));
-            self.failure = self.failure.take().or(spilled.write(changes).err());
-            (self.changes, self.size, self.gap) = (Arc::default(), 0, None);
+            let changes = Arc::unwrap_or_clone(std::mem::take(&mut self.changes));
+            self.failure = self.failure.take().or(spilled.write(changes.into_values()).err());
+            (self.size, self.gap) = (0, None);
         }
         self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// A key's change in memory. Keys that are written in ascending order need no search.
+    fn recent(&self, key: &[u8]) -> Option<&Mutation> {
+        self.changes.last_key_value().filter(|(last, _)| key <= last.as_slice())?;
+        self.changes.get(key)
     }
 
     /// Looks up a key's change in the scratch file. Returns `None` if a change in memory supersedes
     /// it. A read error also gives `None`, and is recorded in `self.failure`.
     fn spilled_change(&mut self, key: &[u8]) -> Option<Mutation> {
-        let spilled = self.spilled.as_ref().filter(|_| !self.changes.contains_key(key))?;
-        if self.gap.as_ref().is_some_and(|gap| gap.contains(key)) {
+        let spilled = self.spilled.as_ref()?;
+        if self.gap.as_ref().is_some_and(|gap| gap.contains(key)) || self.recent(key).is_some() {
             return None;
         }
         let found = spilled.gap_from(key).and_then(|gap| {
@@ -105,7 +111,7 @@ impl WriteBuffer {
     /// [`TxnError::DuplicateKey`] if the buffer already has a row with this key.
     pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
         let spilled = self.spilled_change(&key);
-        let new = match self.changes.get(&key).or(spilled.as_ref()) {
+        let new = match self.recent(&key).or(spilled.as_ref()) {
             None => Mutation::Insert { key: key.clone(), value },
             Some(Mutation::Delete { .. }) => Mutation::Put { key: key.clone(), value },
             Some(_) => return Err(TxnError::DuplicateKey { key }),
@@ -118,7 +124,7 @@ impl WriteBuffer {
     /// the key is new.
     pub fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         let spilled = self.spilled_change(&key);
-        let before = self.changes.get(&key).or(spilled.as_ref());
+        let before = self.recent(&key).or(spilled.as_ref());
         let inserted = matches!(before, Some(Mutation::Insert { .. }));
         let new = if inserted {
             Mutation::Insert { key: key.clone(), value }
@@ -142,17 +148,17 @@ impl WriteBuffer {
         self.count += 1;
         let spilled = self.undo.is_some().then(|| self.spilled_change(&key)).flatten();
         if let (None, Some(spilled)) = (&new, &mut self.spilled) {
-            let discarded = spilled.write([(&key[..], None)].into_iter());
-            self.failure = self.failure.take().or(discarded.err());
+            self.failure = self.failure.take().or(spilled.discard(&key).err());
         }
         let changes = Arc::make_mut(&mut self.changes);
         self.size += new.as_ref().map_or(0, Mutation::size);
+        let undo = self.undo.as_mut().map(|undo| (undo, key.clone()));
         let old = match new {
-            Some(new) => changes.insert(key.clone(), new),
+            Some(new) => changes.insert(key, new),
             None => changes.remove(&key),
         };
         self.size -= old.as_ref().map_or(0, Mutation::size);
-        if let Some(undo) = &mut self.undo {
+        if let Some((undo, key)) = undo {
             let before = (key, old.or(spilled));
             self.undo_size += undo_size(&before);
             undo.push(before);

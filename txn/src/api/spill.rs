@@ -15,12 +15,19 @@ const INSERT: u8 = 0;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 
-fn stored(change: &Mutation) -> Vec<u8> {
-    match change {
-        Mutation::Insert { value, .. } => [value, &[INSERT][..]].concat(),
-        Mutation::Put { value, .. } => [value, &[PUT][..]].concat(),
-        Mutation::Delete { .. } => vec![DELETE],
-    }
+/// How many changes are written to the file at a time.
+const BATCH: usize = 8_192;
+
+/// The key and the value of a change in the file.
+fn stored(change: Mutation) -> (Vec<u8>, Vec<u8>) {
+    let (key, mut value, kind) = match change {
+        Mutation::Insert { key, value } => (key, value, INSERT),
+        Mutation::Put { key, value } => (key, value, PUT),
+        Mutation::Delete { key } => (key, Vec::new(), DELETE),
+    };
+    value.reserve_exact(1);
+    value.push(kind);
+    (key, value)
 }
 
 fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation> {
@@ -47,16 +54,24 @@ impl Spilled {
         Ok(Self { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit })
     }
 
-    /// Stores changes, replacing earlier ones of the same keys. `None` discards the key's earlier
-    /// change.
-    pub(super) fn write<'c>(
-        &mut self,
-        changes: impl Iterator<Item = (&'c [u8], Option<&'c Mutation>)>,
-    ) -> Result<()> {
-        let mut batch = WriteBatch::new();
-        for (key, change) in changes {
-            batch.put(key, Timestamp::MIN, change.map(stored));
+    /// Stores changes, replacing earlier ones of the same keys. After an error, some may be missing.
+    pub(super) fn write(&mut self, mut changes: impl Iterator<Item = Mutation>) -> Result<()> {
+        loop {
+            let mut batch = WriteBatch::new();
+            for (key, value) in changes.by_ref().take(BATCH).map(stored) {
+                batch.put(key, Timestamp::MIN, Some(value));
+            }
+            if batch.is_empty() {
+                return Ok(());
+            }
+            self.view = self.file.write(batch)?;
         }
+    }
+
+    /// Removes the change of a key.
+    pub(super) fn discard(&mut self, key: &[u8]) -> Result<()> {
+        let mut batch = WriteBatch::new();
+        batch.put(key, Timestamp::MIN, None);
         self.view = self.file.write(batch)?;
         Ok(())
     }
