@@ -1,6 +1,6 @@
 //! The COPY subprotocol.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_sql::arrow::array::RecordBatch;
@@ -36,6 +36,7 @@ where
             };
             match message {
                 Message::CopyData(data) => {
+                    let data = with_following_data(data, &mut self.wire.input);
                     let taken = self.wire.run(&self.cancel, self.session.copy(&data)).await;
                     self.uninterrupted(taken).await??;
                 }
@@ -99,6 +100,24 @@ where
     }
 }
 
+/// Appends the data of the short `CopyData` messages that have arrived behind one. Many clients send a
+/// message for each row.
+fn with_following_data(first: Bytes, input: &mut BytesMut) -> Bytes {
+    let mut all = BytesMut::new();
+    while let Some(&[b'd', 0, 0, high, low]) = input.first_chunk()
+        && let end @ 5.. = 1 + usize::from(u16::from_be_bytes([high, low]))
+        && let Some(data) = input.get(5..end)
+    {
+        if all.is_empty() {
+            all.reserve(first.len() + input.len());
+            all.extend_from_slice(&first);
+        }
+        all.extend_from_slice(data);
+        input.advance(end);
+    }
+    if all.is_empty() { first } else { all.freeze() }
+}
+
 fn width(columns: usize) -> Result<i16, SqlError> {
     i16::try_from(columns).map_err(|_| {
         SqlError::new(SqlState::TOO_MANY_COLUMNS, "a row can have at most 32767 columns")
@@ -114,4 +133,22 @@ fn copy_data(line: &[u8], output: &mut BytesMut) -> Result<(), SqlError> {
     output.put_i32(length);
     output.put_slice(line);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn complete_data_messages_are_joined_and_others_are_left() {
+        for rest in [&b""[..], b"c\0\0\0\x04", b"d\0\0\0\x09ab", b"d\0\0\0\x03", b"d\0"] {
+            let mut input = BytesMut::new();
+            for line in ["b", "", "cd"] {
+                copy_data(line.as_bytes(), &mut input).expect("short");
+            }
+            input.extend_from_slice(rest);
+            assert_eq!(with_following_data(Bytes::from_static(b"a"), &mut input), "abcd");
+            assert_eq!(input, rest);
+        }
+    }
 }
