@@ -12,6 +12,7 @@ mod admin;
 mod bind;
 pub mod cluster_view;
 mod compat;
+mod compute_task;
 mod context;
 mod copy;
 mod ddl;

@@ -1,7 +1,6 @@
 //! Execution: the physical operators that Meridian adds to DataFusion's, and their resources.
 
 pub(crate) mod call;
-pub(crate) mod compute_task;
 pub(crate) mod cursors;
 pub(crate) mod memory;
 pub(crate) mod recursion;

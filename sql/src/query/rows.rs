@@ -14,11 +14,12 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::stream::{StreamExt, TryStreamExt};
 
+use crate::compute_task;
 use crate::context::Execution;
 use crate::exec::call::CallExec;
+use crate::exec::memory;
 use crate::exec::scan::operator::Batches;
 use crate::exec::scan::{ScanContext, ScanExec};
-use crate::exec::{compute_task, memory};
 use crate::plan::Scope;
 use crate::plan::calls::with_constants;
 use crate::plan::scalar::Evaluator;

@@ -1,7 +1,11 @@
 //! Aggregates: what the tablets make of their rows, and what is made of that.
 
+use std::time::Duration;
+
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::codec::row_codec;
+
+use meridian_truetime::{CostModel, World};
 
 use super::{Bench, with_bench};
 
@@ -69,4 +73,22 @@ fn a_transaction_counts_what_it_has_changed() {
         b.ok("rollback").await;
         assert_eq!(divided(&mut b, query).await.0, "[c|count]\na|30\nb|30\nc|30");
     });
+}
+
+/// The virtual time that an aggregate over three tablets takes if reading a row costs a millisecond.
+fn time_with(cores: usize) -> Duration {
+    let cost = CostModel { row_read: Duration::from_millis(1), cores, ..CostModel::default() };
+    World::run_virtual(1, cost, |world| async move {
+        let mut b = Bench::new(&world);
+        scores(&mut b).await;
+        let began = world.moment();
+        assert_eq!(divided(&mut b, "select sum(b) from score").await.0, "[sum]\n273");
+        world.moment().since(began)
+    })
+}
+
+#[test]
+fn the_tablets_of_an_aggregate_and_their_pieces_are_read_in_parallel() {
+    assert!(time_with(1) >= Duration::from_millis(90));
+    assert!(time_with(16) < Duration::from_millis(15));
 }

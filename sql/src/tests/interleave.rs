@@ -119,8 +119,7 @@ fn a_scan_leaps_over_the_rows_of_other_tables() {
         let all = "select a from p order by a desc limit 4";
         assert_eq!(run(session, all).await, "[a]\n5\n4\n3\n2");
         let read = b.tablets.reads.load(std::sync::atomic::Ordering::Relaxed) - before;
-        // The first chunk of each scan goes as far as a chunk does.
-        assert!(read < 2_000, "{read} rows read");
+        assert!(read < 300, "{read} rows read");
         assert_eq!(b.ok("select count(*), sum(b) from c").await, "[count|sum]\n5000|2502500");
         let last = "select a, b from c order by a desc, b desc limit 1";
         assert_eq!(b.ok(last).await, "[a|b]\n5|1000");

@@ -11,7 +11,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{DataFusionError, Result, Statistics};
+use datafusion::common::{Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
@@ -53,9 +53,10 @@ use super::join_bounds::Bounds;
 use super::provider::locate;
 use super::ranges::narrowed;
 use super::read_your_writes::Own;
+use crate::compute_task;
 use crate::error_mapping::{ReadError, row_is_locked};
-use crate::exec::compute_task;
 use crate::tablets::fragment::partial_aggregate::Partial;
+pub(crate) use crate::tablets::fragment::partial_aggregate::external;
 use crate::tablets::fragment::rows_read::RowsRead;
 use crate::tablets::fragment::{Access, Fragment};
 use crate::tablets::{FragmentRead, Tablets, Visit};
@@ -303,7 +304,7 @@ impl ScanExec {
     }
 
     /// The first rows in that order by way of an index, where it would be the whole table otherwise.
-    pub(super) fn first_by_index(
+    pub(crate) fn first_by_index(
         &self,
         order: &[PhysicalSortExpr],
         rows: usize,
@@ -616,11 +617,6 @@ pub(crate) fn limited(batches: Batches, limit: usize) -> Batches {
         Ok(Some((batch, (batches, left))))
     })
     .boxed()
-}
-
-/// Carries an error through DataFusion; [`error_mapping`](crate::error_mapping) finds it again.
-pub(crate) fn external(error: ReadError) -> DataFusionError {
-    DataFusionError::External(Box::new(error))
 }
 
 impl DisplayAs for ScanExec {

@@ -18,11 +18,11 @@ use meridian_sql_types::SqlError;
 use meridian_sql_types::row::RowCodec;
 use meridian_storage::KeyRange;
 use meridian_truetime::Env;
-use meridian_txn::{Changes, OwnWrites, Row, changes_within, row_of};
+use meridian_txn::{Changes, OwnWrites, changes_within, row_of};
 
 use crate::error_mapping::{ReadError, own_writes_error, sql_error};
 use crate::tablets::fragment::partial_aggregate::Partial;
-use crate::tablets::fragment::{self, Fragment, RowView, first_rows};
+use crate::tablets::fragment::{self, Fragment, RowView, Visitor};
 
 type Batches = BoxStream<'static, Result<RecordBatch, ReadError>>;
 
@@ -30,20 +30,16 @@ type Batches = BoxStream<'static, Result<RecordBatch, ReadError>>;
 struct OwnView(Arc<Changes>);
 
 impl RowView for OwnView {
-    fn read(
-        &self,
-        range: &KeyRange,
-        reverse: bool,
-        rows: usize,
-        bytes: usize,
-    ) -> Result<(Vec<Row>, bool), SqlError> {
+    fn read(&self, range: &KeyRange, reverse: bool, visit: Visitor<'_>) -> Result<(), SqlError> {
         if range.is_empty() {
-            return Ok((Vec::new(), false));
+            return Ok(());
         }
         let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let changes = self.0.range::<[u8], _>((Bound::Included(&range.start[..]), end));
-        let own = changes.filter_map(|(_, change)| row_of(change)).map(Ok);
-        if reverse { first_rows(own.rev(), rows, bytes) } else { first_rows(own, rows, bytes) }
+        let mut changes = self.0.range::<[u8], _>((Bound::Included(&range.start[..]), end));
+        while let Some((_, change)) = if reverse { changes.next_back() } else { changes.next() }
+            && row_of(change).is_none_or(|row| visit(&row.key, &row.value))
+        {}
+        Ok(())
     }
 }
 

@@ -18,7 +18,7 @@ use meridian_txn::{Node, Row, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::{HEADER, Opened, SERVICE, open_view};
-use crate::tablets::fragment::{Access, Fragment, RowView};
+use crate::tablets::fragment::{Access, Fragment, RowView, Visitor};
 use crate::tablets::serialization::{decode, encode};
 use crate::tablets::{FragmentRead, ReadError};
 
@@ -118,14 +118,11 @@ impl Request {
 }
 
 impl RowView for Fetched {
-    fn read(
-        &self,
-        range: &KeyRange,
-        _: bool,
-        _: usize,
-        _: usize,
-    ) -> Result<(Vec<Row>, bool), SqlError> {
-        Ok((self.0.iter().filter(|row| range.contains(&row.key)).cloned().collect(), false))
+    fn read(&self, range: &KeyRange, _: bool, visit: Visitor<'_>) -> Result<(), SqlError> {
+        if let Some(row) = self.0.as_ref().filter(|row| range.contains(&row.key)) {
+            visit(&row.key, &row.value);
+        }
+        Ok(())
     }
 }
 

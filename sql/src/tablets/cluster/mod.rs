@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use self::transaction::ClusterTransaction;
 use super::fragment::rows_read::RowsRead;
-use super::fragment::{Access, Fragment, Place, Placed, RowView, first_rows};
+use super::fragment::{Access, Fragment, Place, Placed, RowView, Visitor};
 use super::serialization::{decode, encode, read_batch, write_batch};
 use super::{FragmentRead, Tablets, Transaction, Visit, fragment};
 use crate::error_mapping::{ReadError, txn_error};
@@ -50,6 +50,10 @@ use crate::error_mapping::{ReadError, txn_error};
 pub(crate) const SERVICE: &str = "sql";
 /// How long a gateway waits for a leader's header.
 const HEADER: Duration = Duration::from_secs(5);
+
+/// An aggregate over one tablet runs in at most this many threads, each of which reads at least this much.
+const MAX_PIECES: u64 = 4;
+const MIN_PIECE_BYTES: u64 = 2 << 20;
 
 /// The tablets of a cluster, through one of its nodes.
 #[derive(Clone, Debug)]
@@ -383,18 +387,22 @@ struct SnapshotView {
 }
 
 impl RowView for SnapshotView {
-    fn read(
-        &self,
-        range: &KeyRange,
-        reverse: bool,
-        rows: usize,
-        bytes: usize,
-    ) -> Result<(Vec<Row>, bool), SqlError> {
+    fn read(&self, range: &KeyRange, reverse: bool, visit: Visitor<'_>) -> Result<(), SqlError> {
         let storage = |e: meridian_storage::StorageError| txn_error(&e.into());
+        if range.is_point() {
+            let version = self.snapshot.get(&range.start, self.at).map_err(storage)?;
+            if let Some(value) = version.and_then(|version| version.value) {
+                visit(&range.start, &value);
+            }
+            return Ok(());
+        }
         let direction = if reverse { Direction::Backward } else { Direction::Forward };
-        let scan = self.snapshot.scan(range, self.at, direction).map_err(storage)?;
-        let row = |row: meridian_storage::Row| Row { key: row.key, ts: row.ts, value: row.value };
-        first_rows(scan.map(|found| found.map(row).map_err(storage)), rows, bytes)
+        let scan = self.snapshot.scan(range, self.at, direction);
+        scan.and_then(|scan| scan.visit(visit)).map_err(storage)
+    }
+
+    fn split_points(&self, range: &KeyRange) -> Vec<Vec<u8>> {
+        self.snapshot.split_points(range, MAX_PIECES, MIN_PIECE_BYTES)
     }
 }
 

@@ -39,10 +39,10 @@ use meridian_sql_types::SqlError;
 use meridian_sql_types::row::{Owned, RowCodec};
 use meridian_storage::KeyRange;
 use meridian_truetime::{Env, Timestamp, Work};
-use meridian_txn::{ReadAt, Row, TxnLock};
+use meridian_txn::{ReadAt, TxnLock};
 use serde::{Deserialize, Serialize};
 
-use self::partial_aggregate::Partial;
+use self::partial_aggregate::{Partial, in_parallel};
 use self::rows_read::RowsRead;
 use crate::error_mapping::{ReadError, panicked, sql_error};
 use crate::tree::Tree;
@@ -52,8 +52,8 @@ const CHUNK_ROWS: usize = 2_048;
 /// The most bytes of rows likewise.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// How many rows are read at once after a leap: most may be another table's again.
-const AFTER_LEAP: usize = 16;
+/// After so many consecutive rows of other tables, the reader seeks past the rest of them.
+const MAX_SKIPPED: usize = 16;
 
 /// What is read from one tablet.
 #[derive(Clone, Debug)]
@@ -157,35 +157,18 @@ impl Fragment {
     }
 }
 
+/// Takes the key and value of a row, and returns whether it wants another.
+pub(crate) type Visitor<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
+
 /// The versions of a tablet's rows as of one timestamp.
 pub(crate) trait RowView: Send + Sync {
-    /// Rows of the range in order (from its end if `reverse`): at most `rows` of them, and no more
-    /// once they have `bytes` together. Whether any are left.
-    fn read(
-        &self,
-        range: &KeyRange,
-        reverse: bool,
-        rows: usize,
-        bytes: usize,
-    ) -> Result<(Vec<Row>, bool), SqlError>;
-}
+    /// Visits the rows of a range in order, from its end if `reverse`.
+    fn read(&self, range: &KeyRange, reverse: bool, visit: Visitor<'_>) -> Result<(), SqlError>;
 
-/// The first of these rows, as [`RowView::read`] returns them.
-pub(crate) fn first_rows(
-    all: impl Iterator<Item = Result<Row, SqlError>>,
-    rows: usize,
-    bytes: usize,
-) -> Result<(Vec<Row>, bool), SqlError> {
-    let (mut found, mut size) = (Vec::new(), 0);
-    for row in all {
-        if found.len() == rows || size >= bytes {
-            return Ok((found, true));
-        }
-        let row = row?;
-        size += row.key.len() + row.value.len();
-        found.push(row);
+    /// The keys that divide a range into pieces which are worth a thread each.
+    fn split_points(&self, _range: &KeyRange) -> Vec<Vec<u8>> {
+        Vec::new()
     }
-    Ok((found, false))
 }
 
 /// How far a fragment is read: so many of its ranges are left, the next one from that key on, or up to it
@@ -240,7 +223,36 @@ pub(crate) fn run_placed(
     view: Arc<dyn RowView>,
     env: Env,
 ) -> Result<Placed, SqlError> {
-    let partial = fragment.partial.take();
+    let Some(partial) = fragment.partial.take() else { return rows(fragment, view, env) };
+    let groups = |fragment| {
+        let rows = rows(fragment, Arc::clone(&view), Arc::clone(&env))?;
+        partial.of(rows.map_ok(|(batch, _)| batch).boxed())
+    };
+    let groups = match pieces(&fragment, view.as_ref()) {
+        None => groups(fragment)?,
+        Some(pieces) => {
+            let piece = |range| groups(Fragment { ranges: vec![range], ..fragment.clone() });
+            in_parallel(&env, pieces.into_iter().map(piece).collect::<Result<_, _>>()?)
+        }
+    };
+    Ok(groups.map_ok(|batch| (batch, None)).boxed())
+}
+
+/// Divides the range of a large aggregate. The pieces differ between nodes, and so could a sum of floats.
+/// A transaction's reads are therefore not divided: Calvin may repeat them at every replica.
+fn pieces(fragment: &Fragment, view: &dyn RowView) -> Option<Vec<KeyRange>> {
+    let [range] = &fragment.ranges[..] else { return None };
+    if matches!(fragment.access, Access::Locked(_)) || fragment.reverse || fragment.limit.is_some()
+    {
+        return None;
+    }
+    let points = Some(view.split_points(range)).filter(|points| !points.is_empty())?;
+    let starts = std::iter::once(&range.start).chain(&points);
+    let ends = points.iter().cloned().map(Some).chain([range.end.clone()]);
+    Some(starts.zip(ends).map(|(start, end)| KeyRange::new(start.clone(), end)).collect())
+}
+
+fn rows(fragment: Fragment, view: Arc<dyn RowView>, env: Env) -> Result<Placed, SqlError> {
     let run = Run::new(fragment, view)?;
     let batches = stream::try_unfold((run, env), |(mut run, env)| async move {
         while !run.done() {
@@ -256,13 +268,7 @@ pub(crate) fn run_placed(
         }
         Ok(None)
     });
-    match partial {
-        None => Ok(batches.boxed()),
-        Some(partial) => {
-            let groups = partial.of(batches.map_ok(|(batch, _)| batch).boxed())?;
-            Ok(groups.map_ok(|batch| (batch, None)).boxed())
-        }
-    }
+    Ok(batches.boxed())
 }
 
 struct Run {
@@ -276,8 +282,6 @@ struct Run {
     left: usize,
     /// Tells own rows from others.
     owned: Owned,
-    /// How many rows are read at once.
-    window: usize,
     /// How many are read before they are filtered: few at first where few are wanted.
     chunk: usize,
     rows_read: RowsRead,
@@ -317,7 +321,7 @@ impl Run {
             // Ranges are taken from the back.
             fragment.ranges.reverse();
         }
-        let (owned, window) = (codec.owned(fragment.reverse), CHUNK_ROWS);
+        let owned = codec.owned(fragment.reverse);
         let chunk = left.clamp(1, CHUNK_ROWS);
         Ok(Self {
             fragment,
@@ -328,7 +332,6 @@ impl Run {
             output,
             left,
             owned,
-            window,
             chunk,
             rows_read: RowsRead::current(),
         })
@@ -363,25 +366,26 @@ impl Run {
                 break;
             };
             let reverse = self.fragment.reverse;
-            let rows = self.window.min(want - decoder.len()).min(CHUNK_ROWS - count);
-            let (rows, more) = self.view.read(range, reverse, rows, CHUNK_BYTES - size)?;
-            match rows.last() {
-                Some(last) if more && reverse => range.end = Some(last.key.clone()),
-                Some(last) if more => range.start = [last.key.as_slice(), &[0]].concat(),
-                // With it ends the range.
-                _ => range.end = Some(range.start.clone()),
-            }
-            let mut leapt = false;
-            for row in &rows {
-                size += row.key.len() + row.value.len();
-                if self.owned.has(&row.key)? {
-                    decoder.push(&row.key, &row.value)?;
-                } else {
-                    leapt = true;
+            let (mut skipped, mut last, mut failure) = (0, None, None);
+            self.view.read(range, reverse, &mut |key, value| {
+                (count, size) = (count + 1, size + key.len() + value.len());
+                match self.owned.has(key) {
+                    Ok(true) => (skipped, failure) = (0, decoder.push(key, value).err()),
+                    Ok(false) => skipped += 1,
+                    Err(error) => failure = Some(error),
                 }
+                let is_full = decoder.len() == want || count == CHUNK_ROWS || size >= CHUNK_BYTES;
+                if is_full || skipped == MAX_SKIPPED {
+                    last = Some(key.to_vec());
+                }
+                last.is_none() && failure.is_none()
+            })?;
+            failure.map_or(Ok(()), Err)?;
+            match last {
+                Some(last) if reverse => range.end = Some(last),
+                Some(last) => range.start = [last.as_slice(), &[0]].concat(),
+                None => range.end = Some(range.start.clone()),
             }
-            count += rows.len();
-            self.window = if leapt { AFTER_LEAP } else { self.window.saturating_mul(4) };
             self.owned.leap(range);
             if range.is_empty() {
                 self.fragment.ranges.pop();

@@ -20,10 +20,12 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion_proto::bytes::{physical_plan_from_bytes, physical_plan_to_bytes};
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use meridian_sql_types::SqlError;
+use meridian_truetime::Env;
 
+use crate::compute_task;
 use crate::error_mapping::{ReadError, sql_error, txn_cause};
 use crate::tablets::serialization;
 use crate::tree::Tree;
@@ -93,6 +95,18 @@ impl fmt::Debug for Partial {
     }
 }
 
+/// Computes the partial results of several pieces in a task each, and returns them in order.
+pub(super) fn in_parallel(env: &Env, pieces: Vec<Batches>) -> Batches {
+    let start = |piece: Batches| compute_task::stream(env, piece.map_err(external).boxed(), false);
+    let started: Vec<_> = pieces.into_iter().map(start).collect();
+    futures::stream::iter(started).flatten().map_err(read_error).boxed()
+}
+
+/// Carries a read's error through DataFusion; [`read_error`] finds it again.
+pub(crate) fn external(error: ReadError) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}
+
 /// The error that a tablet's read has ended with, out of DataFusion's.
 pub(crate) fn read_error(error: DataFusionError) -> ReadError {
     match txn_cause(&error) {
@@ -121,8 +135,6 @@ impl PartitionStream for Rows {
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
         let batches = self.batches.lock().unwrap_or_else(PoisonError::into_inner).take();
         let batches = batches.unwrap_or_else(|| futures::stream::empty().boxed());
-        let batches =
-            batches.map(|batch| batch.map_err(|e| DataFusionError::External(Box::new(e))));
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches.map_err(external)))
     }
 }

@@ -28,7 +28,7 @@ pub(crate) use self::cluster::FakeCluster;
 use self::transaction::FakeTransaction;
 use crate::error_mapping::ReadError;
 use crate::plan::resources::base_state;
-use crate::tablets::fragment::{self, Access, Fragment, Placed, RowView};
+use crate::tablets::fragment::{self, Access, Fragment, Placed, RowView, Visitor};
 use crate::tablets::{FragmentRead, Tablets, Transaction, Visit};
 
 /// The versions of one key, oldest first; `None` is a deletion.
@@ -257,23 +257,21 @@ struct FakeView {
 }
 
 impl RowView for FakeView {
-    fn read(
-        &self,
-        range: &KeyRange,
-        reverse: bool,
-        rows: usize,
-        _: usize,
-    ) -> Result<(Vec<Row>, bool), SqlError> {
+    fn read(&self, range: &KeyRange, reverse: bool, visit: Visitor<'_>) -> Result<(), SqlError> {
         let mut all = self.tablets.lock().visible(range, self.at);
         if reverse {
             all.reverse();
         }
-        // Few at a time, so that going on is exercised.
-        let rows = rows.min(3 + all.len() / 10);
-        let more = all.len() > rows;
-        all.truncate(rows);
-        self.tablets.reads.fetch_add(all.len(), Ordering::Relaxed);
-        Ok((all, more))
+        let last = all.iter().position(|row| !visit(&row.key, &row.value));
+        self.tablets.reads.fetch_add(last.map_or(all.len(), |last| last + 1), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Pieces are small here, so that every test of an aggregate has some.
+    fn split_points(&self, range: &KeyRange) -> Vec<Vec<u8>> {
+        let all = self.tablets.lock().visible(range, self.at);
+        let piece = (all.len() / 3).max(7);
+        all.into_iter().step_by(piece).skip(1).map(|row| row.key).collect()
     }
 }
 
