@@ -55,7 +55,7 @@ impl<'s> Planned<'s> {
             Operators::Rows(plan, Located::Key(scan)) => {
                 Survey::of_parts(&scan.parts).and_others(plan.has_lookups())
             }
-            Operators::Rows(plan, Located::Ranges(scan)) => {
+            Operators::Rows(plan, Located::Ranges(scan) | Located::Unordered(scan)) => {
                 Survey::of(scan.as_ref()).and_others(plan.has_lookups())
             }
         }

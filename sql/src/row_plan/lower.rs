@@ -14,7 +14,7 @@ use meridian_sql_functions::arithmetic::checked::checked;
 
 use super::lookup_join::LookupJoin;
 use super::table_read::{TableRead, projection_of};
-use super::{Leaf, RowPlan, Step};
+use super::{Leaf, RowPlan, Step, computes_columns, distinct, sort};
 use crate::exec::needs_whole_plan;
 use crate::exec::rows::nullable;
 use crate::expr::{Lowered, Routine};
@@ -36,7 +36,7 @@ impl RowPlan {
                 EmptyRelation, Filter, Limit, Projection, Sort, SubqueryAlias, TableScan,
             };
             Ok(match node {
-                LogicalPlan::Aggregate(it) => !it.group_expr.is_empty(),
+                LogicalPlan::Aggregate(it) => !it.group_expr.is_empty() && !it.aggr_expr.is_empty(),
                 LogicalPlan::Join(it) => it.join_type != JoinType::Inner,
                 _ => !matches!(
                     node,
@@ -66,6 +66,10 @@ impl RowPlan {
             .ok()?
             .data;
         let lowered = lower(scope, &sorted_early)?;
+        let is_limited_sort = |it: &Step| matches!(it, Step::Sort(sort, _) if sort.fetch.is_some());
+        if lowered.steps.iter().any(is_limited_sort) && computes_columns(&lowered.steps) {
+            return None;
+        }
         // `plan::calls` decides when the calls beside a scan, a condition or a limit are made.
         let only_projects = !matches!(lowered.leaf, Leaf::Table(_))
             && lowered.steps.iter().all(|it| matches!(it, Step::Columns(_) | Step::Project(..)));
@@ -75,13 +79,6 @@ impl RowPlan {
     fn then(mut self, step: Step) -> Self {
         self.steps.push(step);
         self
-    }
-
-    fn table(&self) -> Option<&TableRead> {
-        match &self.leaf {
-            Leaf::Table(read) => Some(read),
-            Leaf::Unit | Leaf::Supplied(..) => None,
-        }
     }
 }
 
@@ -132,7 +129,9 @@ fn lower(scope: &Scope, plan: &LogicalPlan) -> Option<RowPlan> {
             let both = [false, true].into_iter().filter_map(|swapped| joined(scope, join, swapped));
             both.min_by_key(|plan| !plan.table().is_some_and(TableRead::is_one_row))?
         }
-        LogicalPlan::Aggregate(aggregate) => aggregated(scope, aggregate)?,
+        LogicalPlan::Aggregate(it) if it.group_expr.is_empty() => aggregated(scope, it)?,
+        LogicalPlan::Aggregate(it) => without_duplicates(scope, it)?,
+        LogicalPlan::Sort(sort) if TableRead::new(scope, plan).is_none() => sorted(scope, sort)?,
         _ => leaf(Leaf::Table(Box::new(TableRead::new(scope, plan)?))),
     })
 }
@@ -164,12 +163,45 @@ fn joined(scope: &Scope, join: &Join, swapped: bool) -> Option<RowPlan> {
     Some(plan.then(Step::Filter(Arc::new(condition))))
 }
 
-/// Aggregates above a join. Those directly above a scan are better computed at the tablets.
+/// A sort that is not directly above a scan, or not by plain columns.
+fn sorted(scope: &Scope, sort: &Sort) -> Option<RowPlan> {
+    let input = lower(scope, &sort.input).filter(|it| it.table().is_some())?;
+    // DataFusion may find that the scan has this order, and then reads only the rows that are wanted.
+    let may_have_order = sort.expr.first()?.expr.try_as_col().is_some();
+    let reads_all = input.steps.iter().any(|it| matches!(it, Step::Distinct(_)))
+        || input.has_lookups() && sort.fetch.is_none();
+    let step = Step::Sort(sort::Sort::new(scope, sort)?, nullable(sort.input.schema().fields()));
+    (reads_all || !may_have_order).then(|| input.then(step))
+}
+
+/// The input of an aggregate. A whole table is better aggregated at its tablets.
+fn part_of_table(scope: &Scope, aggregate: &Aggregate) -> Option<RowPlan> {
+    lower(scope, &aggregate.input).filter(|it| it.table().is_some_and(TableRead::is_restricted))
+}
+
+/// A DISTINCT, or a GROUP BY without aggregate functions.
+fn without_duplicates(scope: &Scope, aggregate: &Aggregate) -> Option<RowPlan> {
+    let (below, fields) = (aggregate.input.schema(), aggregate.schema.fields());
+    let column = |expr: &Expr| below.maybe_index_of_column(expr.try_as_col()?);
+    let columns: Arc<[_]> = aggregate.group_expr.iter().map(column).collect::<Option<_>>()?;
+    if columns.len() != fields.len() || !fields.iter().all(|it| distinct::supports(it.data_type()))
+    {
+        return None;
+    }
+    let input = part_of_table(scope, aggregate)?;
+    Some(input.then(Step::Columns(columns)).then(Step::Distinct(nullable(fields))))
+}
+
+/// Aggregates without GROUP BY.
 fn aggregated(scope: &Scope, aggregate: &Aggregate) -> Option<RowPlan> {
-    let input = lower(scope, &aggregate.input).filter(RowPlan::has_lookups)?;
+    let input = part_of_table(scope, aggregate)?;
     let (columns, schema) = (aggregate.input.schema(), nullable(aggregate.input.schema().fields()));
     let call = |expr: &Expr| {
         let Expr::AggregateFunction(call) = expr.clone().unalias_nested().data else { return None };
+        // DataFusion's plan may find these at the end of a key's range.
+        if matches!(call.func.name(), "min" | "max") && !input.has_lookups() {
+            return None;
+        }
         let given = Some(&call.params).filter(|it| {
             it.filter.is_none() && it.order_by.is_empty() && it.null_treatment.is_none()
         })?;

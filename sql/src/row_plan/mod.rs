@@ -2,15 +2,17 @@
 //!
 //! That planner takes several times as long as reading a row. A [`RowPlan`] is [lowered](lower) once
 //! from an optimized logical plan, and then needs only the values of its parameters. It is a pipeline:
-//! one source of rows, and steps above it. Sorts, hash joins, grouping and windows stay with
-//! DataFusion.
+//! one source of rows, and steps above it. Hash joins, grouping and windows stay with DataFusion, and so
+//! does an execution that would join, sort or aggregate many rows.
 //!
 //! Both executors start from the same logical plan and end in the same scan, so they share name
 //! resolution, types, locks and timestamps. `meridian.fast_path = off` forces DataFusion.
 
+mod distinct;
 mod key;
 mod lookup_join;
 mod lower;
+mod sort;
 mod table_read;
 
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use futures::{StreamExt, TryStreamExt, future, stream};
 
 use self::lookup_join::LookupJoin;
+use self::sort::Sort;
 use self::table_read::TableRead;
 use crate::exec::rows::{Output, RowSet, Rows, batch_of, rows_of};
 use crate::exec::scan::operator::{Batches, Scan, limited};
@@ -31,8 +34,8 @@ use crate::expr::{Inputs, Lowered, MANY_ROWS, Row};
 use crate::plan::Scope;
 use crate::plan::supplied::Supplies;
 
-/// A join is left to DataFusion if its first table is expected to give more rows.
-const MOST_OUTER_ROWS: usize = 1_000;
+/// A join, sort or aggregate is left to DataFusion if the plan's scan is expected to give more rows.
+const MOST_ROWS: usize = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct RowPlan {
@@ -63,6 +66,9 @@ enum Step {
     LookupJoin(Arc<LookupJoin>),
     /// Aggregates without GROUP BY, and the schema of their input.
     Aggregate(Arc<[AggregateFunctionExpr]>, SchemaRef),
+    /// These two also have the schema of their input.
+    Sort(Sort, SchemaRef),
+    Distinct(SchemaRef),
 }
 
 /// The source of one execution's rows.
@@ -71,6 +77,8 @@ pub(crate) enum Located {
     /// At most one row, by its primary key.
     Key(Scan),
     Ranges(Box<ScanExec>),
+    /// A scan that cannot return its rows in the order that the plan needs.
+    Unordered(Box<ScanExec>),
 }
 
 impl Located {
@@ -79,12 +87,27 @@ impl Located {
         match self {
             Self::InMemory(_) => None,
             Self::Key(scan) => Some(scan),
-            Self::Ranges(scan) => scan.index().is_none().then(|| scan.scan()),
+            Self::Ranges(scan) | Self::Unordered(scan) => {
+                scan.index().is_none().then(|| scan.scan())
+            }
         }
     }
 }
 
+/// Whether a select list computes values. Beside a sort with a limit, DataFusion's plan decides for which
+/// rows it runs, and so whether it fails.
+fn computes_columns(steps: &[Step]) -> bool {
+    steps.iter().any(|step| matches!(step, Step::Project(..)))
+}
+
 impl RowPlan {
+    fn table(&self) -> Option<&TableRead> {
+        match &self.leaf {
+            Leaf::Table(read) => Some(read),
+            Leaf::Unit | Leaf::Supplied(..) => None,
+        }
+    }
+
     /// Whether it reads other tablets than those that [`Self::locate`] finds.
     pub(crate) fn has_lookups(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::LookupJoin(_)))
@@ -113,14 +136,27 @@ impl RowPlan {
                 rows.map(|rows| Located::InMemory(only(rows, Arc::clone(columns))))
             }
             Leaf::Table(read) => {
-                read.locate(scope, inputs).await?.filter(|located| match located {
-                    Located::Ranges(scan) if self.has_lookups() => {
-                        scan.expected_rows() <= MOST_OUTER_ROWS
-                    }
-                    _ => true,
-                })
+                read.locate(scope, inputs).await?.filter(|it| self.suits(scope, read, it))
             }
         })
+    }
+
+    /// Whether DataFusion would do no better with this scan.
+    fn suits(&self, scope: &Scope, read: &TableRead, located: &Located) -> bool {
+        let (Located::Ranges(scan) | Located::Unordered(scan)) = located else { return true };
+        let (is_unordered, is_few) =
+            (matches!(located, Located::Unordered(_)), scan.expected_rows() <= MOST_ROWS);
+        if is_unordered && read.limit().is_some() && computes_columns(&self.steps) {
+            return false;
+        }
+        let has = |is_it: fn(&Step) -> bool| self.steps.iter().any(is_it);
+        if has(|it| matches!(it, Step::Aggregate(..) | Step::Distinct(_))) && !self.has_lookups() {
+            // Another node would send its rows, instead of their partial aggregate.
+            let tablets = &scope.resources.tablets;
+            let parts = scan.index().map_or(&scan.scan().parts, |(path, _)| &path.parts);
+            return is_few && parts.iter().all(|it| tablets.led_elsewhere(it.tablet.id).is_none());
+        }
+        is_few || !(is_unordered || has(|it| matches!(it, Step::LookupJoin(_) | Step::Sort(..))))
     }
 
     /// Starts an execution. A plan that reads no table needs no `scans`.
@@ -135,11 +171,21 @@ impl RowPlan {
         let scans = || {
             scans.clone().ok_or_else(|| internal_datafusion_err!("a scan outside of a statement"))
         };
+        let sorted = |sort: Sort, batches| {
+            let env = Arc::clone(scope.resources.tablets.env());
+            Output::Batches(sort.run(batches, env, reserve()))
+        };
+        let order = self.table().and_then(|read| read.order.clone());
+        let order = order.filter(|_| matches!(located, Located::Unordered(_)));
         let mut output = match located {
             Located::InMemory(rows) => rows,
             Located::Key(scan) => point::get(scan, Arc::clone(&scope.resources.tablets), scans()?),
-            Located::Ranges(scan) => {
-                Output::Batches(scan.cooperatively(scan.batches(scans()?)?).boxed())
+            Located::Ranges(scan) | Located::Unordered(scan) => {
+                let batches = scan.cooperatively(scan.batches(scans()?)?).boxed();
+                match order {
+                    Some(order) => sorted(order, batches),
+                    None => Output::Batches(batches),
+                }
             }
         };
         for step in self.steps.iter().cloned() {
@@ -172,6 +218,10 @@ impl RowPlan {
                 (Step::Aggregate(calls, schema), input) => Output::Rows(
                     stream::once(aggregated(input.into_batches(&schema), calls, reserve())).boxed(),
                 ),
+                (Step::Sort(sort, schema), input) => sorted(sort, input.into_batches(&schema)),
+                (Step::Distinct(schema), input) => {
+                    Output::Batches(distinct::run(input.into_batches(&schema), &schema, reserve())?)
+                }
             };
         }
         Ok(output)

@@ -7,16 +7,15 @@ use std::sync::Arc;
 
 use datafusion::common::{DFSchema, DFSchemaRef, Result};
 use datafusion::logical_expr::expr_rewriter::unnormalize_cols;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
-use datafusion::physical_expr::{PhysicalSortExpr, create_physical_sort_exprs};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sort_pushdown::SortOrderPushdownResult;
 use meridian_storage::KeyRange;
 
 use super::Located;
 use super::key::{WholeKey, equalities};
+use super::sort::Sort;
 use crate::exec::scan::operator::{Scan, external};
 use crate::exec::scan::provider::locate;
 use crate::exec::scan::{ScanExec, TabletTable, tablet_provider};
@@ -37,8 +36,8 @@ pub(super) struct TableRead {
     schema: DFSchemaRef,
     fetch: Option<usize>,
     key: Option<WholeKey>,
-    /// The order that the rows must come in, and how many are wanted.
-    order: Option<(Vec<PhysicalSortExpr>, Option<usize>)>,
+    /// The order that the rows must come in.
+    pub(super) order: Option<Sort>,
 }
 
 pub(super) fn projection_of(scan: &TableScan) -> Vec<usize> {
@@ -73,19 +72,15 @@ impl TableRead {
             LogicalPlan::Sort(sort)
                 if sort.expr.iter().all(|by| by.expr.try_as_col().is_some()) =>
             {
-                let (schema, context) = (sort.input.schema(), PhysicalPlanningContext::default());
-                let order =
-                    create_physical_sort_exprs(&sort.expr, schema, &scope.properties(), &context)
-                        .ok()?;
                 let read = Self::new(scope, &sort.input).filter(|read| read.order.is_none())?;
-                Some(Self { order: Some((order, sort.fetch)), ..read })
+                Some(Self { order: Some(Sort::new(scope, sort)?), ..read })
             }
             _ => None,
         }
     }
 
     pub(super) fn limit(&self) -> Option<usize> {
-        self.fetch.into_iter().chain(self.order.as_ref().and_then(|it| it.1)).min()
+        self.fetch.into_iter().chain(self.order.as_ref().and_then(|it| it.fetch)).min()
     }
 
     pub(super) fn is_one_row(&self) -> bool {
@@ -122,7 +117,7 @@ impl TableRead {
         })
     }
 
-    /// Finds the tablets to read. Returns `None` if the rows would have to be sorted.
+    /// Finds the tablets to read. Returns `None` if DataFusion would find the first rows by an index.
     pub(super) async fn locate(&self, scope: &Scope, inputs: &Inputs) -> Result<Option<Located>> {
         if let Some(key) = self.key(inputs) {
             let scan = self.of_keys(
@@ -136,11 +131,13 @@ impl TableRead {
         let scan =
             Box::pin(self.provider.read(Some(&self.projection), &filters, self.fetch, scope.past))
                 .await?;
-        let Some((order, fetch)) = &self.order else {
+        let Some(Sort { order, fetch }) = &self.order else {
             return Ok(Some(Located::Ranges(Box::new(scan))));
         };
         let SortOrderPushdownResult::Exact { inner } = scan.try_pushdown_sort(order)? else {
-            return Ok(None);
+            let by_index =
+                fetch.map(|rows| scan.first_by_index(order, rows)).transpose()?.flatten();
+            return Ok(by_index.is_none().then(|| Located::Unordered(Box::new(scan))));
         };
         let ordered = if fetch.is_some() { inner.with_fetch(*fetch) } else { Some(inner) };
         let ordered = ordered.and_then(|plan| plan.downcast_ref::<ScanExec>().cloned());

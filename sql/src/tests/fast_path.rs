@@ -13,7 +13,7 @@ const TABLES: &str = "\
     create view sevens as select * from t where n = 7 with check option";
 
 /// Statements whose `$1` is an integer.
-const COMPILED: [&str; 25] = [
+const COMPILED: [&str; 32] = [
     "select * from t where a = $1 and b = 'x'",
     "select n, n, n + $1 as m from t as u where 'y' = u.b and $1 = a",
     "select b from t where a = $1 and b = 'x' and n = 8",
@@ -33,6 +33,13 @@ const COMPILED: [&str; 25] = [
     "insert into t (a, b, n) values ($1 + 10, 'z', $1 * 2) returning n, d, at = current_date",
     "insert into keyless values (abs($1)) returning v + $1",
     "select $1 + 1, now() is null",
+    "select b, d from t where a <= $1 order by d desc, b",
+    "select a, b from t where a <= $1 order by d nulls first, b limit 2 offset 1",
+    "select a from t where a <= $1 order by -n, length(d), b",
+    "select distinct n, at from t where a <= $1 order by n desc",
+    "select b from t where a >= $1 group by b order by b limit 1",
+    "select count(*), sum(n), avg(e), count(distinct b) from t where a between $1 and 2",
+    "select t.b, k.v from keyless k join t on t.a = k.v and t.b = 'x' where k.v <= $1 order by t.e",
     "select k.v, t.n from keyless k join t on t.a = k.v and t.b = 'x' where k.v <= $1",
     "select u.a, t.b from t u join t on u.a = t.n and u.b = t.b where t.a = $1",
     "select count(distinct u.n), sum(u.e) from t join t u on u.a = t.a and u.b = 'x' and u.n > t.a where t.a <= $1",
@@ -215,5 +222,52 @@ fn a_narrow_range_of_a_large_table_is_joined_by_lookups() {
             assert!(bench.ok(&sql).await.lines().any(|line| line == end.to_string()));
             assert_eq!(bench.engine.planning_counts().physical_plans - before, plans, "{sql}");
         }
+    });
+}
+
+#[test]
+fn a_sort_of_far_more_rows_than_expected_is_right() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table t (k int primary key, v int); insert into t values (0, 0)").await;
+        bench.ok("analyze").await;
+        bench.ok("insert into t select k, k * 7919 % 5003 from generate_series(1, 20000) k").await;
+        for rest in ["order by v, k", "order by v desc, k limit 3 offset 2", "order by v limit 9"] {
+            let mut answers = Vec::new();
+            for (path, plans) in [("on", 0), ("off", 1)] {
+                bench.ok(&format!("set meridian.fast_path = {path}")).await;
+                let before = bench.engine.planning_counts().physical_plans;
+                let columns = if rest.contains(" k") { "k, v" } else { "v" };
+                answers
+                    .push(bench.ok(&format!("select {columns} from t where k > 0 {rest}")).await);
+                assert_eq!(bench.engine.planning_counts().physical_plans - before, plans, "{rest}");
+            }
+            assert!(answers[0] == answers[1], "{rest}");
+        }
+    });
+}
+
+#[test]
+fn the_first_rows_in_key_order_are_read_without_a_sort() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table t (a int, k int, v int, primary key (a, k))").await;
+        bench.ok("insert into t values (1, 1, 1), (1, 2, 0)").await;
+        bench.ok("create view w as select a, k, v as renamed from t").await;
+        for from in ["t", "w"] {
+            bench.tablets.take_fragments();
+            bench.ok(&format!("select * from {from} where a = 1 order by k limit 1")).await;
+            let limits: Vec<_> = bench.tablets.take_fragments().iter().map(|it| it.limit).collect();
+            assert_eq!(limits, [Some(1)], "{from}");
+        }
+    });
+}
+
+#[test]
+fn a_sort_with_a_limit_holds_few_rows() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table t (a int, k int, v int, body text, primary key (a, k))").await;
+        let rows = "select 1, k, -k, repeat('x', 50000) from generate_series(1, 400) k";
+        bench.ok(&format!("insert into t {rows}; set meridian.max_query_memory = '16MB'")).await;
+        let answer = bench.ok("select k, v, body from t where a = 1 order by v limit 1").await;
+        assert!(answer.starts_with("[k|v|body]\n400|-400|x"));
     });
 }

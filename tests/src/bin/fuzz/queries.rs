@@ -53,9 +53,10 @@ impl Author<'_> {
             56 | 57 => self.pattern_match(),
             58.. => format!("SELECT {}", self.one_of(COMPOSITES, 0)),
             43..47 => self.lookup_join(),
+            17..20 => self.narrow_range(),
             40 | 41 => self.combined(),
             42 => format!("SELECT {}", self.one_of(ARRAYS, 0)),
-            8..20 => self.rows(),
+            8..17 => self.rows(),
             20..27 => self.groups(),
             27..31 => self.windows(),
             31..33 => self.distinct(),
@@ -111,6 +112,21 @@ impl Author<'_> {
             _ => self.anything(1),
         };
         format!("SELECT {list} FROM {from} WHERE {condition}")
+    }
+
+    /// A sort, DISTINCT or aggregate of a few keys of one table, which has a row plan.
+    fn narrow_range(&mut self) -> String {
+        let from = self.table();
+        let (low, rows) = (self.chance.below(10), self.chance.below(30));
+        let from = format!("FROM {from} WHERE s{}.k BETWEEN {low} AND {}", self.names, low + rows);
+        let kinds = self.kinds();
+        let columns: Vec<_> = kinds.iter().map(|kind| self.expression(kind, 0)).collect();
+        let (list, number) = (columns.join(", "), self.column("int").unwrap_or_default());
+        match self.chance.below(3) {
+            0 => format!("SELECT count(*), sum({number}), count(DISTINCT {number}) {from}"),
+            1 => format!("SELECT DISTINCT {list} {from}{}", self.order_of_all(kinds.len())),
+            _ => format!("SELECT {list} {from}{}", self.order_of_all(kinds.len())),
+        }
     }
 
     /// Two conditions on one column, as a value or as a filter.
