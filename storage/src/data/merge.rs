@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use imbl::OrdMap;
-use redb::{Key, OwnedAccessGuard, OwnedRange};
+use redb::{AccessGuard, Key, Range};
 
 use super::memtable::{Position, Value};
 use super::rowkey::RowKey;
@@ -20,9 +20,10 @@ thread_local! {
     pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// One version of a row.
+/// One version of a row, which must be dropped before its snapshot. redb's owned guards would lift that
+/// rule, but each counts a reference to the transaction, which makes parallel scans slower than one.
 pub(super) enum Entry {
-    Stored(OwnedAccessGuard<RowKey>, OwnedAccessGuard<StoredValue>),
+    Stored(AccessGuard<'static, RowKey>, AccessGuard<'static, StoredValue>),
     Recent(Position, Value),
 }
 
@@ -47,9 +48,9 @@ impl Entry {
 /// The versions between two bounds, in one direction.
 pub(super) struct Entries {
     direction: Direction,
-    stored: OwnedRange<RowKey, StoredValue>,
     /// The next entry of the file, if it was read already.
     peeked: Option<Entry>,
+    stored: Range<'static, RowKey, StoredValue>,
     /// The memtables that have entries left, the newest first.
     recent: Vec<Cursor>,
     /// The bound at which the iteration ends.
@@ -69,7 +70,7 @@ impl Entries {
     ) -> Result<Self, StorageError> {
         let layers = &snapshot.inner.layers;
         let range = (bounds.0.as_ref().map(Vec::as_slice), bounds.1.as_ref().map(Vec::as_slice));
-        let stored = layers.stored.rows.range_owned::<&[u8]>(range).map_err(failed)?;
+        let stored = layers.stored.rows.range::<&[u8]>(range).map_err(failed)?;
         let (first, last) = match direction {
             Direction::Forward => range,
             Direction::Backward => (range.1, range.0),

@@ -45,6 +45,8 @@ pub(super) fn bounds(range: &KeyRange) -> Bounds {
 
 /// The rows of a range at a timestamp; see [`DataSnapshot::scan`].
 pub struct Scan {
+    /// The first entry of the next key, met while the one before was decided. Dropped before the snapshot.
+    ahead: Option<Entry>,
     snapshot: DataSnapshot,
     at: Timestamp,
     direction: Direction,
@@ -54,8 +56,6 @@ pub struct Scan {
     /// The key that was decided last; meaningless before the first.
     key: Vec<u8>,
     decided: bool,
-    /// The first entry of the next key, met while the one before was decided.
-    ahead: Option<Entry>,
     run: Run,
     failed: bool,
 }
