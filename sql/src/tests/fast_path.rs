@@ -271,3 +271,17 @@ fn a_sort_with_a_limit_holds_few_rows() {
         assert!(answer.starts_with("[k|v|body]\n400|-400|x"));
     });
 }
+
+#[test]
+fn a_narrow_range_of_a_key_needs_no_statistics_to_run_as_a_row_plan() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table t (k int primary key, v int, c char(9))").await;
+        for (end, plans) in [(100, 0), (9000, 3)] {
+            let before = bench.engine.planning_counts().physical_plans;
+            let rows = format!("from t where k between 1 and {end}");
+            bench.ok(&format!("select sum(v) {rows}; select c {rows} order by c")).await;
+            bench.ok(&format!("select distinct c {rows} order by c")).await;
+            assert_eq!(bench.engine.planning_counts().physical_plans - before, plans, "{rows}");
+        }
+    });
+}

@@ -188,7 +188,9 @@ fn expected(
     let bounded = key.key_columns().nth(found.told / 2).filter(|_| found.told % 2 == 1);
     let rest = bounded.map_or(rest, |column| {
         let values = integers_between(&column.name, filters).unwrap_or(usize::MAX);
-        (rest / 4).min(rest.div_ceil(distinct(column.id)).saturating_mul(values))
+        // Each value of a unique key's last column has one row.
+        let each = if found.told + 1 == whole { 1 } else { rest.div_ceil(distinct(column.id)) };
+        (rest / 4).min(each.saturating_mul(values))
     });
     rest.max(1).saturating_mul(found.ranges.len())
 }
