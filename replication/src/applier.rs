@@ -28,6 +28,7 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, TabletId, WriteBatch};
 use meridian_truetime::mutants;
+use meridian_truetime::threads::blocking;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{decode, encode, to_io};
@@ -95,9 +96,10 @@ enum Guards<'l> {
 impl<'l> Guards<'l> {
     fn take(applying: &'l RwLock<()>, alone: bool) -> Self {
         if alone {
-            Self::Alone(applying.write().unwrap_or_else(PoisonError::into_inner))
+            Self::Alone(blocking(|| applying.write().unwrap_or_else(PoisonError::into_inner)))
         } else {
-            Self::Shared(applying.read().unwrap_or_else(PoisonError::into_inner))
+            let wait = || applying.read().unwrap_or_else(PoisonError::into_inner);
+            Self::Shared(applying.try_read().unwrap_or_else(|_| blocking(wait)))
         }
     }
 }
@@ -235,7 +237,7 @@ impl Applier {
     /// # Errors
     /// When the image is incomplete, the data file fails, or another replica owns the rows.
     pub(crate) async fn install(&self, progress: Progress, image: Image) -> io::Result<()> {
-        image.verify()?;
+        blocking(|| image.verify())?;
         {
             let _guards = Guards::take(&self.applying, true);
             if self.machine.is_over() {

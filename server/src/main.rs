@@ -21,6 +21,7 @@ use meridian_server::commands::sim::{self, SimArgs, SimOptions};
 use meridian_server::commands::workload::{self, WorkloadCommand};
 use meridian_server::commands::{demo, recover, start, status};
 use meridian_server_node::process::config::StartConfig;
+use meridian_truetime::threads;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
 
@@ -200,7 +201,9 @@ fn run_one_real(args: OneArgs) -> Result<(), Failure> {
 /// Runs a server to its end.
 fn serve<T, F: Future<Output = T>>(run: impl FnOnce(Handle) -> F) -> Result<T, Failure> {
     // What queries compute keeps nothing else waiting: neither heartbeats nor other sessions.
-    let (runtime, computing) = (runtime("node")?, runtime("query")?);
+    let computing = runtime("query")?;
+    let runtime = threads::runtime("node", meridian_sql::STACK)
+        .map_err(|error| Failure::new(error, None::<String>))?;
     let result = runtime.block_on(run(computing.handle().clone()));
     // What still runs has had its chance.
     runtime.shutdown_background();
@@ -208,13 +211,13 @@ fn serve<T, F: Future<Output = T>>(run: impl FnOnce(Handle) -> F) -> Result<T, F
     Ok(result)
 }
 
-/// So many threads may wait for disks, as applying an entry does while others are synced, and heartbeats go on.
-const WAITING: usize = 6;
+/// So many tasks can wait for a disk or compute beside those that occupy the cores.
+const SPARE_WORKERS: usize = 6;
 
 fn runtime(name: &str) -> Result<Runtime, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(cores + WAITING)
+        .worker_threads(cores + SPARE_WORKERS)
         .thread_name(name)
         .thread_stack_size(meridian_sql::STACK)
         .enable_all()

@@ -101,6 +101,18 @@ pub trait Environment: Debug + Send + Sync {
     /// neither timers nor heartbeats nor other sessions waiting.
     fn compute_boxed(&self, task: BoxFuture<'static, ()>);
 
+    /// As [`Environment::spawn_boxed`], for a task that runs a client's SQL. Such tasks have their own
+    /// threads in [`World::real_with_sessions`](crate::World::real_with_sessions).
+    fn spawn_session(&self, task: BoxFuture<'static, ()>) {
+        self.spawn_boxed(task);
+    }
+
+    /// The runtime of [`Environment::spawn_boxed`], if the caller may be on another. A library that starts
+    /// its own tasks must be called within it.
+    fn node_runtime(&self) -> Option<&tokio::runtime::Handle> {
+        None
+    }
+
     /// The next number of the node's own seeded random sequence.
     fn random(&self) -> u64;
 
@@ -196,10 +208,11 @@ pub trait EnvironmentExt: Environment {
         duration: Duration,
         future: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> + Send {
-        let deadline = self.sleep(duration);
+        let until = self.moment().plus(duration);
         async move {
-            let future = std::pin::pin!(future);
-            match select(future, deadline).await {
+            // Most futures are ready at once, and need no timer.
+            let deadline = std::pin::pin!(async { self.sleep_until(until).await });
+            match select(std::pin::pin!(future), deadline).await {
                 Either::Left((output, _)) => Ok(output),
                 Either::Right(((), _)) => Err(Elapsed),
             }

@@ -9,6 +9,8 @@ use std::task::{Context, Poll, Waker};
 
 use futures::future::BoxFuture;
 
+use crate::threads;
+
 /// Open or closed. A closed gate lets no task of its node run; those that would have run meanwhile
 /// do when it opens, in the order in which they were started.
 #[derive(Debug, Default)]
@@ -85,7 +87,7 @@ impl Future for Held {
         if self.gate.wait(self.ticket, context.waker()) {
             return Poll::Pending;
         }
-        self.task.as_mut().poll(context)
+        threads::guarded(|| self.task.as_mut().poll(context))
     }
 }
 

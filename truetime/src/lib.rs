@@ -14,6 +14,7 @@ mod moment;
 pub mod mutants;
 mod os_clock;
 pub mod seeds;
+pub mod threads;
 mod timer;
 pub mod timestamp;
 pub mod wait;

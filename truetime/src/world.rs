@@ -30,6 +30,7 @@ use crate::failpoints::{Failpoints, Leader, Passed};
 use crate::gate::Gate;
 use crate::moment::Moment;
 use crate::os_clock::read_clock;
+use crate::threads::OwnedRuntime;
 use crate::timer::Timer;
 use crate::timestamp::{Timestamp, nanos};
 
@@ -50,6 +51,7 @@ enum Clockwork {
 struct Runtimes {
     node: Handle,
     computing: Handle,
+    sessions: Option<OwnedRuntime>,
 }
 
 #[derive(Debug)]
@@ -107,7 +109,24 @@ impl World {
     /// in, also those that a computing task starts.
     #[must_use]
     pub fn real_with_computing(seed: u64, computing: Handle) -> Self {
-        Self::real_world(seed, Some(Runtimes { node: Handle::current(), computing }))
+        Self::real_world(
+            seed,
+            Some(Runtimes { node: Handle::current(), computing, sessions: None }),
+        )
+    }
+
+    /// As [`World::real_with_computing`], with a third runtime for [`Environment::spawn_session`].
+    #[must_use]
+    pub fn real_with_sessions(seed: u64, computing: Handle, sessions: runtime::Runtime) -> Self {
+        let (node, sessions) = (Handle::current(), Some(sessions.into()));
+        Self::real_world(seed, Some(Runtimes { node, computing, sessions }))
+    }
+
+    fn runtimes(&self) -> Option<&Runtimes> {
+        match &self.0.clockwork {
+            Clockwork::Real { runtimes, .. } => runtimes.as_ref(),
+            Clockwork::Virtual { .. } => None,
+        }
     }
 
     #[expect(clippy::disallowed_methods, reason = "the one place where real time comes in")]
@@ -416,19 +435,28 @@ impl Environment for NodeEnvironment {
     }
 
     fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
-        match &self.world.0.clockwork {
-            Clockwork::Real { runtimes: Some(runtimes), .. } => self.start(task, &runtimes.node),
-            _ => self.start(task, &Handle::current()),
+        match self.node_runtime() {
+            Some(node) => self.start(task, node),
+            None => self.start(task, &Handle::current()),
         }
     }
 
     fn compute_boxed(&self, task: BoxFuture<'static, ()>) {
-        match &self.world.0.clockwork {
-            Clockwork::Real { runtimes: Some(runtimes), .. } => {
-                self.start(task, &runtimes.computing);
-            }
-            _ => self.spawn_boxed(task),
+        match self.world.runtimes() {
+            Some(runtimes) => self.start(task, &runtimes.computing),
+            None => self.spawn_boxed(task),
         }
+    }
+
+    fn spawn_session(&self, task: BoxFuture<'static, ()>) {
+        match self.world.runtimes().and_then(|it| it.sessions.as_ref()) {
+            Some(sessions) => self.start(task, &sessions.handle),
+            None => self.spawn_boxed(task),
+        }
+    }
+
+    fn node_runtime(&self) -> Option<&Handle> {
+        self.world.runtimes().map(|it| &it.node)
     }
 
     fn random(&self) -> u64 {

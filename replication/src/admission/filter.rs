@@ -107,6 +107,10 @@ impl Service for FilteredService {
         self.service.stream(from, incoming, outgoing).await
     }
 
+    fn runs_sql(&self) -> bool {
+        self.service.runs_sql()
+    }
+
     fn is_offered_to(&self, peer: NodeId) -> bool {
         let Some(admission) = self.filter.admission.upgrade() else { return false };
         let is_exempt = self.filter.exempt.contains(&self.name) && admission.stall().is_none();

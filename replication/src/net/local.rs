@@ -52,8 +52,21 @@ impl Home {
         let service = self.service(service, self.id)?;
         let (outgoing, theirs_in, _) = stream::pipe(self.id);
         let (theirs_out, incoming, last_word) = stream::pipe(self.id);
-        self.env.spawn(serve(service, self.id, self.id, theirs_in, theirs_out, last_word));
+        self.serve(service, self.id, (theirs_in, theirs_out), last_word);
         Ok((outgoing, incoming))
+    }
+
+    /// Starts the task that serves one stream of node `from`.
+    pub fn serve(
+        &self,
+        service: Arc<dyn Service>,
+        from: NodeId,
+        (incoming, outgoing): (Incoming, Outgoing),
+        last_word: Inlet,
+    ) {
+        let runs_sql = service.runs_sql();
+        let task = Box::pin(serve(service, self.id, from, incoming, outgoing, last_word));
+        if runs_sql { self.env.spawn_session(task) } else { self.env.spawn_boxed(task) }
     }
 }
 
@@ -96,7 +109,7 @@ pub(super) async fn execute(
 
 /// Serves one stream of node `from` at node `here`. `last_word` keeps the direction to the opener
 /// from ending before the service has said how it went.
-pub(super) async fn serve(
+async fn serve(
     service: Arc<dyn Service>,
     here: NodeId,
     from: NodeId,

@@ -225,6 +225,11 @@ pub trait Service: Send + Sync {
         Err(ServiceError::new(format_args!("this service takes no streams (from node {from})")))
     }
 
+    /// Whether its streams run clients' SQL, and so belong on the threads of the sessions.
+    fn runs_sql(&self) -> bool {
+        false
+    }
+
     /// If false, a peer's requests fail with [`NetError::NoSuchService`] and are not executed.
     fn is_offered_to(&self, _peer: NodeId) -> bool {
         true

@@ -326,7 +326,7 @@ impl Shared {
         let Opening { stream, home, service, from, incoming, outgoing, outlet, last_word } =
             opening;
         home.env.spawn(carry_for_service(Arc::clone(self), stream, outlet));
-        home.env.spawn(local::serve(service, home.id, from, incoming, outgoing, last_word));
+        home.serve(service, from, (incoming, outgoing), last_word);
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use meridian_storage::{LogStore, NodeId, TabletId, WriteBatch};
+use meridian_truetime::threads::blocking;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Work, mutants};
 use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
@@ -35,6 +36,9 @@ use crate::watchdog::panic_message;
 /// How long the sender and the receiver keep an interrupted snapshot so that its transfer can
 /// resume.
 pub(super) const RESUMABLE: Duration = Duration::from_mins(1);
+
+/// Applying a command of more bytes than this may take too long for a worker thread.
+const LARGE_COMMAND: usize = 64 << 10;
 
 /// A snapshot, with a random number by which a follower recognizes a resumed transfer.
 #[derive(Clone, Debug)]
@@ -169,8 +173,10 @@ impl Machine {
         entry: Entry<'_>,
         memo: Option<Vec<u8>>,
     ) -> io::Result<Bytes> {
-        catch_unwind(AssertUnwindSafe(|| self.applier.apply(at, entry, memo)))
-            .unwrap_or_else(|panic| Err(io::Error::other(panic_message(&*panic))))
+        let is_large = matches!(entry, Entry::Command(command) if command.len() > LARGE_COMMAND);
+        let apply = || catch_unwind(AssertUnwindSafe(|| self.applier.apply(at, entry, memo)));
+        let applied = if is_large { blocking(apply) } else { apply() };
+        applied.unwrap_or_else(|panic| Err(io::Error::other(panic_message(&*panic))))
     }
 
     fn publish_applied(&self) {
@@ -221,6 +227,8 @@ impl RaftStateMachine<RaftTypes> for Machine {
             if let Some(responder) = responder {
                 responder.send(Answer(answer));
             }
+            // A replica that catches up must not keep its worker from other tasks.
+            tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }

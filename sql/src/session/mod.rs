@@ -38,6 +38,7 @@ use meridian_sql_parser::statement::command::Command;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{SqlError, SqlState};
+use meridian_truetime::threads::blocking;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_txn::ClientSession;
 
@@ -108,7 +109,7 @@ impl Session {
     /// # Errors
     /// `42601` with the position, `54000` or `54001` for a text too long or too deep.
     pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
-        parser::parse(sql)
+        parse_with(parser::parse, sql)
     }
 
     /// Parses the one statement of the extended protocol, which may be empty.
@@ -116,7 +117,7 @@ impl Session {
     /// # Errors
     /// As [`Self::parse`]; `42601` if there are several.
     pub fn parse_one(&self, sql: &str) -> Result<Statement, SqlError> {
-        parser::parse_one(sql)
+        parse_with(parser::parse_one, sql)
     }
 
     /// Runs a statement. The caller must report any error to [`Session::fail`], and the end of a
@@ -463,4 +464,10 @@ fn until(outcome: Outcome, env: meridian_truetime::Env, deadline: Moment) -> Out
         }
     });
     Outcome::Rows { columns, batches: batches.boxed(), tag, counted }
+}
+
+/// Parses a text. A long one does not keep the sessions that share this thread waiting.
+fn parse_with<T>(parse: fn(&str) -> T, sql: &str) -> T {
+    const LONG: usize = 64 << 10;
+    if sql.len() > LONG { blocking(|| parse(sql)) } else { parse(sql) }
 }

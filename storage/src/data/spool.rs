@@ -7,6 +7,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use meridian_truetime::threads::blocking;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
@@ -73,9 +74,11 @@ impl SpoolFile {
         &self,
         work: impl FnOnce(&dyn DiskFile) -> io::Result<T>,
     ) -> Result<T, StorageError> {
-        let files = self.space.lock();
-        let file = files.open.get(&self.slot).ok_or(StorageError::Closed)?;
-        work(&**file).map_err(|error| StorageError::io(&name(self.slot), error))
+        blocking(|| {
+            let files = self.space.lock();
+            let file = files.open.get(&self.slot).ok_or(StorageError::Closed)?;
+            work(&**file).map_err(|error| StorageError::io(&name(self.slot), error))
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use meridian_truetime::threads::blocking;
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 
@@ -102,7 +103,7 @@ fn create_folder(
 
 /// Makes the names in a folder durable.
 fn sync_folder(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
+    if cfg!(unix) { blocking(|| File::open(path)?.sync_all()) } else { Ok(()) }
 }
 
 impl Disk for FolderDisk {
@@ -130,8 +131,9 @@ impl Disk for FolderDisk {
         if is_new {
             sync_folder(&self.folder.path).map_err(failed)?;
         }
+        let reader = handle.try_clone().map_err(failed)?;
         let file = FileBackend::new(handle).map_err(|error| StorageError::engine(&place, error))?;
-        Ok(Box::new(FolderFile { file, name, syncs: self.syncs }))
+        Ok(Box::new(FolderFile { file, reader, name, syncs: self.syncs }))
     }
 
     fn exists(&self, file: &str) -> Result<bool, StorageError> {
@@ -143,10 +145,10 @@ impl Disk for FolderDisk {
     }
 
     fn remove(&self, file: &str) -> Result<(), StorageError> {
-        let removed = match fs::remove_file(self.folder.path.join(file)) {
+        let removed = blocking(|| match fs::remove_file(self.folder.path.join(file)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| sync_folder(&self.folder.path)),
-        };
+        });
         removed.map_err(|error| self.folder.failed(file, error))
     }
 
@@ -182,6 +184,8 @@ impl Drop for OpenName {
 #[derive(Debug)]
 struct FolderFile {
     file: FileBackend,
+    /// The same file, for reads from the page cache.
+    reader: File,
     name: OpenName,
     syncs: bool,
 }
@@ -192,7 +196,11 @@ impl DiskFile for FolderFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read(offset, out)
+        match read_cached(&self.reader, offset, out) {
+            Ok(length) if length == out.len() => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => self.file.read(offset, out),
+            _ => blocking(|| self.file.read(offset, out)),
+        }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -204,12 +212,24 @@ impl DiskFile for FolderFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.syncs { self.file.sync_data() } else { Ok(()) }
+        if self.syncs { blocking(|| self.file.sync_data()) } else { Ok(()) }
     }
 
     fn drop_cache(&self) -> io::Result<()> {
         drop_cached_pages(&self.name.folder.path.join(&self.name.name))
     }
+}
+
+/// Reads what the kernel has in memory, without waiting for the disk. Not all file systems support that.
+#[cfg(target_os = "linux")]
+fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> io::Result<usize> {
+    let flags = rustix::io::ReadWriteFlags::NOWAIT;
+    Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(out)], offset, flags)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(target_os = "linux")]
@@ -240,6 +260,23 @@ mod tests {
         .unwrap();
         assert_eq!(synced, [root.path().to_owned(), root.path().join("a")]);
         assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o700);
+    }
+
+    #[test]
+    fn a_read_does_not_depend_on_the_page_cache() {
+        let home = tempfile::tempdir().unwrap();
+        let file = FolderDisk::open(home.path()).unwrap().open("x").unwrap();
+        let written: Vec<u8> = (0..=250).cycle().take(1 << 20).collect();
+        file.write(0, &written)
+            .and_then(|()| file.sync())
+            .and_then(|()| file.drop_cache())
+            .unwrap();
+        for length in [10, 1 << 20, 1 << 20] {
+            let mut read = vec![0; length];
+            file.read(0, &mut read).unwrap();
+            assert!(read == written[..length]);
+        }
+        assert!(file.read(1, &mut vec![0; 1 << 20]).is_err());
     }
 
     #[test]

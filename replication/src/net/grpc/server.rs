@@ -269,7 +269,7 @@ impl Mesh for Serving {
             }
         });
         let here = self.node.home.id;
-        self.node.home.env.spawn(local::serve(service, here, from, incoming, outgoing, last_word));
+        self.node.home.serve(service, from, (incoming, outgoing), last_word);
         let answers = futures::stream::unfold(
             (outlet, self.stopping.clone(), Arc::clone(&self.node.traffic)),
             move |(mut outlet, mut stopping, traffic)| async move {

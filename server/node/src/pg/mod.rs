@@ -170,13 +170,17 @@ impl FrontEnd {
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "no TCP_NODELAY");
         }
-        let front_end = self.clone();
-        self.env.spawn(async move {
-            tokio::select! {
-                () = ticket.displaced() => {}
-                () = front_end.greet(socket, from) => {}
+        let (front_end, socket) = (self.clone(), socket.into_std());
+        self.env.spawn_session(Box::pin(async move {
+            // The threads that run the session also watch its socket, which saves a wake-up per message.
+            match socket.and_then(TcpStream::from_std) {
+                Ok(socket) => tokio::select! {
+                    () = ticket.displaced() => {}
+                    () = front_end.greet(socket, from) => {}
+                },
+                Err(error) => tracing::warn!(%error, "could not accept a connection"),
             }
-        });
+        }));
     }
 
     fn wire(
@@ -285,11 +289,11 @@ impl FrontEnd {
         let Opened { env, session, registered, place } = opened;
         let longest = self.limits.message;
         let connected = Connected::report(&env);
-        env.spawn(async move {
+        env.spawn_session(Box::pin(async move {
             let cancel = Arc::clone(&registered.cancel);
             Connection::new(wire, session, cancel, longest).serve().await;
             drop((registered, place, connected));
-        });
+        }));
     }
 
     /// Completes when every session has ended.

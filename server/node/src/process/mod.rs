@@ -40,7 +40,7 @@ use meridian_replication::clock_monitor::{self, ClockMonitor};
 use meridian_replication::net::grpc::NodeIdentity;
 use meridian_sql::SqlError;
 use meridian_storage::{FolderDisk, Identity, NodeId, StorageError};
-use meridian_truetime::{Env, EnvironmentExt, GuardedClock, SystemClock, World};
+use meridian_truetime::{Env, EnvironmentExt, GuardedClock, SystemClock, World, threads};
 use meridian_txn::{ConcurrencyOptions, Node, TxnError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -254,7 +254,8 @@ fn open(
     peers: TcpListener,
     computing: Handle,
 ) -> Result<Process, StartError> {
-    let world = World::real_with_computing(fresh_seed(), computing);
+    let sessions = threads::runtime("sql", meridian_sql::STACK)?;
+    let world = World::real_with_sessions(fresh_seed(), computing, sessions);
     let env: Env = world.node(0);
     let disk = Arc::new(match &config.security {
         // The data has the verifiers.

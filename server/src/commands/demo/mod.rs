@@ -14,7 +14,7 @@ use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions, NodeS
 use meridian_server_node::console::{StopSignals, say};
 use meridian_server_node::options::{DataPlace, NodeConfig, warn_of_missing_levels};
 use meridian_server_node::pg::{FrontEnd, Limits, NodeSource};
-use meridian_truetime::{ClockSettings, Env, EnvironmentExt, World};
+use meridian_truetime::{ClockSettings, Env, EnvironmentExt, World, threads};
 use meridian_txn::{ConcurrencyOptions, Policy, Safeguards};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -106,7 +106,8 @@ pub async fn run_with(
     let mut stop = StopSignals::new()?;
     let listeners = listen(&config.nodes).await?;
     let http = listen_for_http(http).await?;
-    let world = World::real_with_computing(config.seed, computing);
+    let sessions = threads::runtime("sql", meridian_sql::STACK)?;
+    let world = World::real_with_sessions(config.seed, computing, sessions);
     let numbers: Vec<u64> = config.nodes.iter().map(|node| node.number).collect();
     let http = http.map(|listener| (listener, Collector::install_for(&world, &numbers, protocol)));
     // The front ends' environment lasts as long as the process; nodes have their own, which end

@@ -7,6 +7,7 @@ use hmac::digest::block_api::BlockSizeUser;
 use hmac::{KeyInit, Mac, SimpleHmac};
 use md5::Md5;
 use meridian_sql_types::{PgType, SqlError, SqlState, Value};
+use meridian_truetime::threads::blocking;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
@@ -92,7 +93,8 @@ fn crypt(call: &Call<'_>) -> Outcome {
     });
     let (cost, salt) = parts.ok_or_else(|| invalid("invalid salt"))?;
     let password: Vec<u8> = call.text(0).bytes().chain([0]).take(72).collect();
-    let hash = bcrypt::bcrypt(check_cost(cost)?, salt, &password);
+    let cost = check_cost(cost)?;
+    let hash = blocking(|| bcrypt::bcrypt(cost, salt, &password));
     Ok((salt_text(cost, salt) + &SALT_TEXT.encode(&hash[..23])).into())
 }
 

@@ -1,0 +1,241 @@
+//! The worker threads of a real node.
+//!
+//! A server has three tokio runtimes: one for replication and transactions, one for SQL sessions, and one
+//! for queries that compute for long. The first two are built by [`runtime`] with one worker for each core.
+//! With spare workers, tokio would wake one for almost every task, which costs a fifth of the throughput.
+//! Two rules keep so few workers available:
+//!
+//! - Code that waits for a disk, or is known to compute for long, runs in [`blocking`]. Another thread
+//!   takes over the worker meanwhile.
+//! - A node's task does not take the last free worker while the others are stuck in long polls.
+//!
+//! Tasks that begin long polls within 10 ms of each other can still occupy all workers of their runtime.
+//! Sessions have their own for that reason: they then delay other sessions, but not heartbeats.
+
+use std::cell::{Cell, OnceCell};
+use std::io;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::timestamp::nanos;
+
+/// A poll is long if it takes more than this. The kernel may pause a thread for several milliseconds.
+const STUCK: Duration = Duration::from_millis(10);
+
+/// A thread waits at most this long for another to take over its worker.
+const HANDOVER: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// Set on the threads of a [`runtime`].
+    static WORKERS: OnceCell<Arc<Workers>> = const { OnceCell::new() };
+    static RUNTIME: OnceCell<Handle> = const { OnceCell::new() };
+    /// Whether this thread counts in [`Workers::polling`].
+    static IS_POLLING: Cell<bool> = const { Cell::new(false) };
+}
+
+#[derive(Debug)]
+struct Workers {
+    count: usize,
+    /// How many of them are polling a node's task.
+    polling: AtomicUsize,
+    /// Since when at most one has been free, in nanoseconds after `start`.
+    crowded_since: AtomicU64,
+    start: Instant,
+    /// Dropping this releases the thread that waits in [`Workers::hand_over`].
+    waiter: Mutex<Option<mpsc::Sender<()>>>,
+}
+
+impl Workers {
+    /// Counts this thread as polling. Returns whether it is the last worker, and the others are stuck.
+    fn begin_poll(&self) -> bool {
+        IS_POLLING.set(true);
+        let (others, now) =
+            (self.polling.fetch_add(1, Ordering::Relaxed), || nanos(self.start.elapsed()));
+        if others + 2 == self.count {
+            self.crowded_since.store(now(), Ordering::Relaxed);
+        }
+        others + 1 >= self.count
+            && now() > self.crowded_since.load(Ordering::Relaxed) + nanos(STUCK)
+    }
+
+    /// Returns whether this thread was counted as polling.
+    fn end_poll(&self) -> bool {
+        let was_polling = IS_POLLING.replace(false);
+        if was_polling {
+            self.polling.fetch_sub(1, Ordering::Relaxed);
+        }
+        was_polling
+    }
+
+    /// Gives this worker to another thread, and returns when that has started. The poll that follows must
+    /// not run in [`blocking`], which suspends tokio's budget: a task that relies on that would never yield.
+    #[expect(clippy::disallowed_methods, reason = "the task only releases a thread")]
+    fn hand_over(self: &Arc<Self>) {
+        self.end_poll();
+        tokio::task::block_in_place(|| {
+            let ((waiter, released), workers) = (mpsc::channel(), Arc::clone(self));
+            // A successor that has to hand over too releases this thread, so at most one waits.
+            self.set_waiter(Some(waiter));
+            Handle::current().spawn(async move { workers.set_waiter(None) });
+            let _ = released.recv_timeout(HANDOVER);
+        });
+    }
+
+    fn set_waiter(&self, waiter: Option<mpsc::Sender<()>>) {
+        *self.waiter.lock().unwrap_or_else(PoisonError::into_inner) = waiter;
+    }
+}
+
+/// Ends a poll when it is dropped, which also happens in a panic.
+struct Polling<'w>(&'w Workers);
+
+impl Drop for Polling<'_> {
+    fn drop(&mut self) {
+        self.0.end_poll();
+    }
+}
+
+/// Builds a runtime with a worker for each core, and at least two, which follow the rules of this module.
+///
+/// # Errors
+/// If the operating system refuses the runtime's resources.
+pub fn runtime(name: &str, stack_size: usize) -> io::Result<Runtime> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    runtime_of(cores.max(2), name, stack_size)
+}
+
+#[expect(clippy::disallowed_methods, reason = "only real threads get stuck")]
+fn runtime_of(count: usize, name: &str, stack_size: usize) -> io::Result<Runtime> {
+    let (polling, crowded_since, waiter) = Default::default();
+    let workers =
+        Arc::new(Workers { count, polling, crowded_since, start: Instant::now(), waiter });
+    Builder::new_multi_thread()
+        .worker_threads(count)
+        .thread_name(name)
+        .thread_stack_size(stack_size)
+        .on_thread_start(move || {
+            WORKERS.with(|it| drop(it.set(Arc::clone(&workers))));
+            RUNTIME.with(|it| drop(it.set(Handle::current())));
+        })
+        .enable_all()
+        .build()
+}
+
+/// Runs work that may hold its thread for more than a few milliseconds. On a thread of a [`runtime`], it
+/// first hands the worker to another thread. Elsewhere, as in virtual time, it only calls `work`.
+pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    let (mut work, mut result) = (Some(work), None);
+    run_blocking(&mut || result = work.take().map(|work| work()));
+    result.unwrap_or_else(|| unreachable!("the work has run"))
+}
+
+/// Not generic, so that tokio's code is compiled once.
+fn run_blocking(work: &mut dyn FnMut()) {
+    WORKERS.with(|workers| {
+        let Some(workers) = workers.get() else { return work() };
+        let was_polling = workers.end_poll();
+        // tokio takes the successor from the current runtime, and the caller may have entered another.
+        RUNTIME.with(|own| {
+            let _entered = own.get().map(Handle::enter);
+            tokio::task::block_in_place(work);
+        });
+        // The thread takes its worker back if no other has started meanwhile.
+        if was_polling {
+            workers.begin_poll();
+        }
+    });
+}
+
+/// Runs one poll of a node's task.
+pub(crate) fn guarded<T>(poll: impl FnOnce() -> T) -> T {
+    WORKERS.with(|workers| {
+        let _polling = workers.get().map(|workers| {
+            if workers.begin_poll() {
+                workers.hand_over();
+            }
+            Polling(workers)
+        });
+        poll()
+    })
+}
+
+/// A runtime that can be dropped anywhere, also by one of its own tasks.
+#[derive(Debug)]
+pub(crate) struct OwnedRuntime {
+    pub(crate) handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl From<Runtime> for OwnedRuntime {
+    fn from(runtime: Runtime) -> Self {
+        Self { handle: runtime.handle().clone(), runtime: Some(runtime) }
+    }
+}
+
+impl Drop for OwnedRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+    use crate::{Environment, EnvironmentExt, World};
+
+    /// Starts five tasks on two workers, `pause` apart. Each holds its thread until all are running.
+    fn hold_five_threads(pause: Duration, hold: fn(&Barrier)) {
+        let runtime = runtime_of(2, "node", 1 << 20).expect("a runtime");
+        runtime.block_on(async {
+            let (env, all) = (World::real(1).node(1), Arc::new(Barrier::new(6)));
+            for _ in 0..5 {
+                let (all, (started, has_started)) = (Arc::clone(&all), mpsc::channel());
+                env.spawn(async move {
+                    started.send(()).expect("the test waits");
+                    hold(&all);
+                });
+                has_started.recv_timeout(Duration::from_mins(1)).expect("a worker is free");
+                env.sleep(pause).await;
+            }
+            all.wait();
+        });
+    }
+
+    #[test]
+    fn blocking_work_holds_no_worker() {
+        hold_five_threads(Duration::ZERO, |all| _ = blocking(|| all.wait()));
+    }
+
+    #[test]
+    fn stuck_sessions_leave_the_node_running() {
+        let [node, sessions] = ["node", "sql"].map(|it| runtime_of(2, it, 1 << 20).unwrap());
+        node.block_on(async {
+            let env = World::real_with_sessions(1, Handle::current(), sessions).node(1);
+            let ((report, names), all) = (mpsc::channel(), Arc::new(Barrier::new(3)));
+            for _ in 0..2 {
+                let (spawner, all, report) = (Arc::clone(&env), Arc::clone(&all), report.clone());
+                env.spawn_session(Box::pin(async move {
+                    let name = || std::thread::current().name().map(str::to_owned);
+                    let session = name();
+                    spawner.spawn(async move { report.send([session, name()]).unwrap() });
+                    all.wait();
+                }));
+                let names = names.recv_timeout(Duration::from_mins(1)).unwrap();
+                assert_eq!(names, ["sql", "node"].map(|it| Some(it.to_owned())));
+            }
+            all.wait();
+        });
+    }
+
+    #[test]
+    fn long_polls_leave_a_worker_free() {
+        hold_five_threads(STUCK * 2, |all| _ = all.wait());
+    }
+}
