@@ -436,4 +436,10 @@ impl DataSnapshot {
     pub fn split_points(&self, range: &KeyRange, parts: u64, min_bytes: u64) -> Vec<Vec<u8>> {
         self.inner.sizes.split_points(range, parts, min_bytes)
     }
+
+    /// Takes the ranges that [`DataSnapshot::split_points`] was asked about, and that were not fully measured.
+    #[must_use]
+    pub fn take_unmeasured(&self) -> Vec<KeyRange> {
+        std::mem::take(&mut self.inner.sizes.unmeasured())
+    }
 }

@@ -6,7 +6,7 @@ use redb::WriteTransaction;
 use super::estimate::{Sizes, weight};
 use super::insertion::{Rows, insert_all};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
-use super::rowkey::{encode, encode_into, split};
+use super::rowkey::{append, encode_into, split};
 use super::scan::bounds;
 use super::{RECORDS, ROWS};
 use crate::compaction::count_removed;
@@ -27,14 +27,6 @@ enum Change {
     DeleteRecord { name: Vec<u8> },
     ClearRange(KeyRange),
     CollectGarbage { range: KeyRange, horizon: Timestamp },
-}
-
-impl Change {
-    /// The position and the value of the version that it adds, if it adds one.
-    fn version(&self) -> Option<(Vec<u8>, Option<&[u8]>)> {
-        let Self::Put { key, ts, value } = self else { return None };
-        Some((encode(key, *ts), value.as_deref()))
-    }
 }
 
 impl WriteBatch {
@@ -162,9 +154,7 @@ impl WriteBatch {
         let is_put = |change: &Change| matches!(change, Change::Put { .. });
         for run in self.changes.chunk_by(|one, next| is_put(one) && is_put(next)) {
             match &run[0] {
-                Change::Put { .. } => {
-                    insert_all(&mut rows, run.iter().filter_map(Change::version))?;
-                }
+                Change::Put { .. } => insert_run(&mut rows, run)?,
                 Change::ClearRange(range) => removed += retain(&mut rows, range, |_, _, _| false)?,
                 Change::CollectGarbage { range, horizon } => {
                     removed += collect_garbage(&mut rows, range, *horizon)?;
@@ -185,6 +175,19 @@ impl WriteBatch {
         }
         Ok(())
     }
+}
+
+/// Inserts the versions of consecutive puts. Their positions share one buffer.
+fn insert_run(rows: &mut Rows<'_>, run: &[Change]) -> Result<(), redb::Error> {
+    let (mut positions, mut versions) = (Vec::new(), Vec::with_capacity(run.len()));
+    for change in run {
+        if let Change::Put { key, ts, value } = change {
+            let start = positions.len();
+            append(&mut positions, key, *ts);
+            versions.push((start..positions.len(), value.as_deref()));
+        }
+    }
+    insert_all(rows, versions.into_iter().map(|(position, value)| (&positions[position], value)))
 }
 
 /// Most batches touch few tables; opening one costs a look-up.

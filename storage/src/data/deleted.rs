@@ -122,6 +122,10 @@ impl Run {
         Self { direction, from: None, last_key: Vec::new(), rows: 0, since: Timestamp::MIN }
     }
 
+    pub(super) fn has_begun(&self) -> bool {
+        self.from.is_some()
+    }
+
     /// Adds a key whose newest version is a tombstone. Returns a part of the run if that is long.
     pub(super) fn add(&mut self, key: &[u8], deleted_at: Timestamp) -> Option<Span> {
         self.from.get_or_insert_with(|| match self.direction {

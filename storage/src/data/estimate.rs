@@ -19,6 +19,8 @@ use crate::range::KeyRange;
 /// About how much a bucket holds when it was just measured.
 const BUCKET: u64 = 1 << 20;
 
+const MAX_UNMEASURED: usize = 64;
+
 /// By first key; the last bucket reaches to the end. `None` is unknown.
 type Buckets = BTreeMap<Vec<u8>, Option<u64>>;
 
@@ -26,17 +28,35 @@ type Buckets = BTreeMap<Vec<u8>, Option<u64>>;
 #[derive(Debug)]
 pub(super) struct Sizes {
     buckets: Mutex<Buckets>,
+    /// The ranges that were divided without being fully measured.
+    unmeasured: Mutex<Vec<KeyRange>>,
 }
 
 impl Sizes {
     pub(super) fn new() -> Self {
-        Self { buckets: Mutex::new(BTreeMap::from([(Vec::new(), None)])) }
+        let buckets = Mutex::new(BTreeMap::from([(Vec::new(), None)]));
+        Self { buckets, unmeasured: Mutex::default() }
+    }
+
+    pub(super) fn unmeasured(&self) -> MutexGuard<'_, Vec<KeyRange>> {
+        self.unmeasured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts new versions, given by their keys and how much each occupies.
     pub(super) fn add<'k>(&self, versions: impl Iterator<Item = (&'k [u8], u64)>) {
-        let mut buckets = self.lock();
-        for (key, bytes) in versions {
+        let is_large = versions.size_hint().1.is_none_or(|most| most > 256);
+        let (mut buckets, mut versions) = (self.lock(), versions.peekable());
+        while let Some((key, mut bytes)) = versions.next() {
+            // The keys of a large batch ascend, so those that follow are mostly in the same bucket.
+            if is_large {
+                let after = (Bound::Excluded(key), Bound::Unbounded);
+                let end = buckets.range::<[u8], _>(after).next().map(|(end, _)| end.as_slice());
+                while let Some((_, more)) =
+                    versions.next_if(|it| key <= it.0 && end.is_none_or(|end| it.0 < end))
+                {
+                    bytes += more;
+                }
+            }
             let through = (Bound::Unbounded, Bound::Included(key));
             if let Some((_, size)) = buckets.range_mut::<[u8], _>(through).next_back() {
                 *size = size.map(|size| size + bytes).filter(|size| *size < 2 * BUCKET);
@@ -63,6 +83,12 @@ impl Sizes {
     ) -> Vec<Vec<u8>> {
         let buckets = self.lock();
         let starts = overlapping(&buckets, range);
+        if starts.iter().any(|start| buckets.get(start) == Some(&None)) {
+            let mut unmeasured = self.unmeasured();
+            if unmeasured.len() < MAX_UNMEASURED && !unmeasured.contains(range) {
+                unmeasured.push(range.clone());
+            }
+        }
         let size = |start: &Vec<u8>| buckets.get(start).copied().flatten().unwrap_or(BUCKET);
         let total: u64 = starts.iter().map(size).sum();
         let parts = parts.min(total / min_bytes.max(1)).max(1);
@@ -179,17 +205,17 @@ fn measure(
     let mut last = Vec::new();
     let mut size = 0;
     let mut entries = Entries::new(snapshot, &bounds(range), Direction::Forward)?;
-    while let Some(entry) = entries.next()? {
-        let (key, _) = split(entry.position());
+    let rest = entries.find_map(|position, value| {
+        let (key, _) = split(position);
         // All versions of a key are in one bucket.
         if size >= BUCKET && key != last {
-            return Ok((size, Some(key.to_vec())));
+            return Some(key.to_vec());
         }
-        size += weight(key, entry.value());
-        if key != last {
-            last.clear();
-            last.extend_from_slice(key);
+        size += weight(key, value);
+        if size >= BUCKET {
+            key.clone_into(&mut last);
         }
-    }
-    Ok((size, None))
+        None
+    })?;
+    Ok((size, rest))
 }

@@ -10,6 +10,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use meridian_truetime::Timestamp;
+use meridian_truetime::threads::blocking;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase};
 
 use super::batch::WriteBatch;
@@ -153,24 +154,28 @@ impl DataFile {
 
     /// Writes batches to the file in one transaction. Returns whether a flush should be requested.
     pub(super) fn write_through(&self, batches: Batches<'_>) -> Result<bool, StorageError> {
-        let mut volatile = lock(&self.volatile);
-        let frozen = self.freeze();
-        let mut batches = batches.inspect(|batch| volatile.bytes += batch.bytes());
-        self.write(&frozen, Some(&mut batches))?;
-        volatile.bytes += frozen.bytes();
-        volatile.batches += 1;
-        Ok(volatile.bytes >= FLUSH_WRITTEN.0 || volatile.batches >= FLUSH_WRITTEN.1)
+        blocking(|| {
+            let mut volatile = lock(&self.volatile);
+            let frozen = self.freeze();
+            let mut batches = batches.inspect(|batch| volatile.bytes += batch.bytes());
+            self.write(&frozen, Some(&mut batches))?;
+            volatile.bytes += frozen.bytes();
+            volatile.batches += 1;
+            Ok(volatile.bytes >= FLUSH_WRITTEN.0 || volatile.batches >= FLUSH_WRITTEN.1)
+        })
     }
 
     /// Makes everything that was committed durable.
     pub(super) fn flush(&self) -> Result<(), StorageError> {
-        let mut volatile = lock(&self.volatile);
-        let frozen = self.freeze();
-        if frozen.is_empty() && volatile.batches == 0 {
-            return self.check();
-        }
-        *volatile = Volatile::default();
-        self.write(&frozen, None)
+        blocking(|| {
+            let mut volatile = lock(&self.volatile);
+            let frozen = self.freeze();
+            if frozen.is_empty() && volatile.batches == 0 {
+                return self.check();
+            }
+            *volatile = Volatile::default();
+            self.write(&frozen, None)
+        })
     }
 
     /// Starts a new memtable, and returns the old one. The caller must write that to the file.

@@ -112,6 +112,36 @@ impl Entries {
         Ok(Some(Entry::Recent(position, value)))
     }
 
+    /// Passes the position and value of each following entry to `visit`, until that returns something. It
+    /// reads the file's entries in place, because moving them costs as much as finding them.
+    pub(super) fn find_map<T>(
+        &mut self,
+        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> Option<T>,
+    ) -> Result<Option<T>, StorageError> {
+        loop {
+            if self.direction == Direction::Forward && self.peeked.is_none() {
+                let recent = self.recent.iter().map(|cursor| &cursor.next.0).min();
+                for stored in &mut self.stored {
+                    let (position, value) = stored.map_err(failed)?;
+                    let bytes = position.value();
+                    if recent.is_some_and(|recent| RowKey::compare(bytes, &recent.0).is_ge()) {
+                        self.peeked = Some(Entry::Stored(position, value));
+                        break;
+                    }
+                    #[cfg(test)]
+                    STEPS.set(STEPS.get() + 1);
+                    if let found @ Some(_) = visit(bytes, value.value()) {
+                        return Ok(found);
+                    }
+                }
+            }
+            let Some(entry) = self.next()? else { return Ok(None) };
+            if let found @ Some(_) = visit(entry.position(), entry.value()) {
+                return Ok(found);
+            }
+        }
+    }
+
     fn next_stored(&mut self) -> Result<Option<Entry>, StorageError> {
         let next = match self.direction {
             Direction::Forward => self.stored.next(),

@@ -22,6 +22,11 @@ pub(super) fn encode(key: &[u8], ts: Timestamp) -> Vec<u8> {
 /// [`encode`] into a buffer that is used again and again.
 pub(super) fn encode_into(bytes: &mut Vec<u8>, key: &[u8], ts: Timestamp) {
     bytes.clear();
+    append(bytes, key, ts);
+}
+
+/// [`encode`] behind what a buffer holds.
+pub(super) fn append(bytes: &mut Vec<u8>, key: &[u8], ts: Timestamp) {
     bytes.extend_from_slice(key);
     bytes.extend_from_slice(&(!ts.as_nanos()).to_be_bytes());
 }

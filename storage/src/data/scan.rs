@@ -1,6 +1,6 @@
 //! Iterators over a snapshot. They own what they need and may be sent to another thread.
 
-use std::collections::BTreeMap;
+use std::iter::Peekable;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -60,9 +60,21 @@ pub struct Scan {
     failed: bool,
 }
 
-/// What a scan finds under a key.
+/// Takes the key, timestamp and value of a row, and returns whether it wants another.
+type Visit<'v> = &'v mut dyn FnMut(&[u8], Timestamp, &[u8]) -> bool;
+
+/// Why a forward scan stops reading entries.
+enum Pause {
+    Enough,
+    /// The key's newest version is a tombstone with this timestamp.
+    Deleted(Timestamp),
+    /// It continues at this position.
+    Seek(Bound<Vec<u8>>),
+}
+
+/// What a backward scan finds under a key.
 enum Found {
-    Row(Entry),
+    Row(Timestamp, Entry),
     /// The key's newest version is a tombstone with this timestamp.
     Deleted(Timestamp),
     /// The scan sees no row, but a later one may, here or under a key that was just passed.
@@ -72,7 +84,7 @@ enum Found {
 impl Found {
     fn of(ts: Timestamp, entry: Entry, has_newer: bool) -> Self {
         match entry.value() {
-            Some(_) => Self::Row(entry),
+            Some(_) => Self::Row(ts, entry),
             None if has_newer => Self::Hidden,
             None => Self::Deleted(ts),
         }
@@ -110,33 +122,79 @@ impl Scan {
         mut self,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        reading(|| {
-            while let Some(entry) = self.next_row()?
-                && visit(&self.key, entry.value().unwrap_or_default())
-            {}
-            Ok(())
-        })
+        reading(|| self.rows(&mut |key, _, value| visit(key, value)))
     }
 
-    fn next_row(&mut self) -> Result<Option<Entry>, StorageError> {
+    /// Passes the following rows to `visit`, while that returns true.
+    fn rows(&mut self, visit: Visit<'_>) -> Result<(), StorageError> {
+        let has_ended = match self.direction {
+            Direction::Forward => self.rows_forward(visit)?,
+            Direction::Backward => self.rows_backward(visit)?,
+        };
+        if has_ended {
+            self.snapshot.record_deleted(self.run.end(None));
+        }
+        Ok(())
+    }
+
+    /// Returns whether it has reached the end of the range.
+    fn rows_forward(&mut self, visit: Visit<'_>) -> Result<bool, StorageError> {
+        let mut has_newer = false;
         loop {
-            let found = match self.direction {
-                Direction::Forward => self.forward()?,
-                Direction::Backward => self.backward()?,
-            };
-            if let Some(Found::Deleted(ts)) = found
+            let Self { entries, key: last, decided, run, snapshot, at, .. } = self;
+            let mut skipped = 0;
+            let pause = entries.find_map(|position, value| {
+                let (key, ts) = split(position);
+                let is_older = *decided && key == last.as_slice();
+                if is_older || ts > *at {
+                    has_newer |= !is_older;
+                    skipped += 1;
+                    // Behind the oldest version that the key can have, or to the one looked for.
+                    return (skipped == PATIENCE).then(|| match is_older {
+                        true => Pause::Seek(Bound::Excluded(encode(key, Timestamp::MIN))),
+                        false => Pause::Seek(Bound::Included(encode(key, *at))),
+                    });
+                }
+                (*decided, skipped) = (true, 0);
+                key.clone_into(last);
+                let is_hidden = std::mem::take(&mut has_newer) || ts >= snapshot.inner.overlay_from;
+                if value.is_none() && !is_hidden {
+                    return Some(Pause::Deleted(ts));
+                }
+                if run.has_begun() {
+                    snapshot.record_deleted(run.end(None));
+                }
+                (!visit(key, ts, value?)).then_some(Pause::Enough)
+            })?;
+            match pause {
+                None => return Ok(true),
+                Some(Pause::Enough) => return Ok(false),
+                Some(Pause::Deleted(ts)) => self.pass_deleted(ts)?,
+                Some(Pause::Seek(start)) => {
+                    self.bounds.0 = start;
+                    self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
+                }
+            }
+        }
+    }
+
+    /// Returns whether it has reached the start of the range.
+    fn rows_backward(&mut self, visit: Visit<'_>) -> Result<bool, StorageError> {
+        while let Some(found) = self.backward()? {
+            if let Found::Deleted(ts) = found
                 && ts < self.snapshot.inner.overlay_from
             {
                 self.pass_deleted(ts)?;
                 continue;
             }
             self.snapshot.record_deleted(self.run.end(None));
-            match found {
-                Some(Found::Row(entry)) => return Ok(Some(entry)),
-                Some(Found::Deleted(_) | Found::Hidden) => {}
-                None => return Ok(None),
+            if let Found::Row(ts, entry) = found
+                && !visit(&self.key, ts, entry.value().unwrap_or_default())
+            {
+                return Ok(false);
             }
         }
+        Ok(true)
     }
 
     /// Adds the current key to the run of deleted rows, or seeks past the span that contains it.
@@ -158,34 +216,6 @@ impl Scan {
         self.ahead = None;
         self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
         Ok(())
-    }
-
-    fn forward(&mut self) -> Result<Option<Found>, StorageError> {
-        let (mut skipped, mut has_newer) = (0, false);
-        loop {
-            let Some(entry) = self.entries.next()? else { return Ok(None) };
-            let (key, ts) = split(entry.position());
-            let is_older = self.decided && key == self.key;
-            if is_older || ts > self.at {
-                has_newer |= !is_older;
-                skipped += 1;
-                if skipped == PATIENCE {
-                    // Behind the oldest version that the key can have, or to the one looked for.
-                    self.bounds.0 = if is_older {
-                        Bound::Excluded(encode(key, Timestamp::MIN))
-                    } else {
-                        Bound::Included(encode(key, self.at))
-                    };
-                    self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
-                    skipped = 0;
-                }
-                continue;
-            }
-            self.decided = true;
-            self.key.clear();
-            self.key.extend_from_slice(key);
-            return Ok(Some(Found::of(ts, entry, has_newer)));
-        }
     }
 
     /// Reads the versions of the next key, from the oldest on.
@@ -244,13 +274,15 @@ impl Iterator for Scan {
         if self.failed {
             return None;
         }
-        let row = reading(|| self.next_row());
-        self.failed = row.is_err();
-        let copy = |entry: Entry| {
-            let (key, ts) = split(entry.position());
-            Row { key: key.to_vec(), ts, value: entry.value().unwrap_or_default().to_vec() }
-        };
-        row.map(|entry| entry.map(copy)).transpose()
+        let mut row = None;
+        let read = reading(|| {
+            self.rows(&mut |key, ts, value| {
+                row = Some(Row { key: key.to_vec(), ts, value: value.to_vec() });
+                false
+            })
+        });
+        self.failed = read.is_err();
+        read.map(|()| row).transpose()
     }
 }
 
@@ -329,7 +361,8 @@ struct MergedRecords {
     stored: OwnedRange<&'static [u8], &'static [u8]>,
     /// The next record of the file, if it was read already.
     peeked: Option<Record>,
-    recent: BTreeMap<Arc<[u8]>, Value>,
+    /// The memtables' changes, by name.
+    recent: Peekable<std::vec::IntoIter<(Arc<[u8]>, Value)>>,
 }
 
 type Record = (Vec<u8>, Vec<u8>);
@@ -340,10 +373,13 @@ impl Records {
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = (Bound::Included(prefix), end);
         let stored = layers.stored.records.range_owned::<&[u8]>(range).map_err(failed)?;
-        let mut recent = BTreeMap::new();
-        for (name, value) in layers.memtables().flat_map(|memtable| memtable.records(prefix)) {
-            recent.entry(name).or_insert(value);
+        let mut recent: Vec<_> = layers.memtables().flat_map(|it| it.records(prefix)).collect();
+        if layers.memtables().count() > 1 {
+            // The sort is stable, so the newest change of each record is kept.
+            recent.sort_by(|a, b| a.0.cmp(&b.0));
+            recent.dedup_by(|a, b| a.0 == b.0);
         }
+        let recent = recent.into_iter().peekable();
         Ok(Self { entries: Some(MergedRecords { stored, peeked: None, recent }) })
     }
 }
@@ -356,12 +392,8 @@ impl MergedRecords {
                 self.peeked = next.map(|(name, value)| (name.value().into(), value.value().into()));
             }
             let stored = self.peeked.as_ref().map(|(name, _)| name.as_slice());
-            let recent = self.recent.first_entry();
-            let Some(recent) = recent.filter(|it| stored.is_none_or(|name| **it.key() <= *name))
-            else {
-                return Ok(self.peeked.take());
-            };
-            let (name, value) = recent.remove_entry();
+            let recent = self.recent.next_if(|it| stored.is_none_or(|name| *it.0 <= *name));
+            let Some((name, value)) = recent else { return Ok(self.peeked.take()) };
             self.peeked.take_if(|(stored, _)| **stored == *name);
             if let Some(value) = value {
                 return Ok(Some((name.to_vec(), value.to_vec())));

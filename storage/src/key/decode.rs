@@ -23,6 +23,7 @@ pub struct KeyReader<'a> {
 impl<'a> KeyReader<'a> {
     /// A reader at the beginning of `key`.
     #[must_use]
+    #[inline]
     pub fn new(key: &'a [u8]) -> Self {
         Self { key, at: 0, mask: 0 }
     }
@@ -35,12 +36,14 @@ impl<'a> KeyReader<'a> {
 
     /// What is left of the key.
     #[must_use]
+    #[inline]
     pub fn remaining(&self) -> &'a [u8] {
         &self.key[self.at..]
     }
 
     /// What has been read of the key.
     #[must_use]
+    #[inline]
     pub fn consumed(&self) -> &'a [u8] {
         &self.key[..self.at]
     }
@@ -49,11 +52,41 @@ impl<'a> KeyReader<'a> {
     ///
     /// # Errors
     /// When there is none here.
+    #[inline]
     pub fn table(&mut self) -> Result<u64, KeyError> {
+        // A scan reads two ids from every key, and most have one or two bytes.
+        let (id, length) = match *self.remaining() {
+            [header, low @ 1..=u8::MAX, ..] if header == ZERO + 1 => (u16::from(low), 2),
+            [header, high @ 1..=u8::MAX, low, ..] if header == ZERO + 2 => {
+                (u16::from_be_bytes([high, low]), 3)
+            }
+            _ => return self.any_table(),
+        };
+        self.at += length;
+        Ok(id.into())
+    }
+
+    fn any_table(&mut self) -> Result<u64, KeyError> {
         self.mask = 0;
         let header = self.byte()?;
         let id = self.integer(header)?;
         u64::try_from(id).map_err(|_| self.problem("not a table's id"))
+    }
+
+    /// Passes a column. It checks less than [`Self::value`] does.
+    ///
+    /// # Errors
+    /// When no value of that type and order is here.
+    #[inline]
+    pub fn skip(&mut self, kind: KeyType, order: Order) -> Result<(), KeyError> {
+        if let (KeyType::Int, Order::Asc, [header, rest @ ..]) = (kind, order, self.remaining())
+            && let length @ ..=8 = usize::from(header.wrapping_sub(ZERO))
+            && length <= rest.len()
+        {
+            self.at += 1 + length;
+            return Ok(());
+        }
+        self.value(kind, order).map(drop)
     }
 
     /// Reads a column.

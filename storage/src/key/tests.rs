@@ -168,7 +168,10 @@ proptest! {
         let mut reader = KeyReader::new(&key);
         prop_assert_eq!(reader.table(), Ok(7));
         for ((kind, order), value) in columns.iter().zip(&row) {
+            let mut skipping = reader.clone();
             let read = reader.value(*kind, *order);
+            prop_assert_eq!(skipping.skip(*kind, *order), Ok(()));
+            prop_assert_eq!(skipping.consumed(), reader.consumed());
             let read = read.map_err(|error| TestCaseError::fail(error.to_string()))?;
             prop_assert_eq!(kind_of(&read), kind_of(value));
             prop_assert_eq!(compare(&read, value), Ordering::Equal);
@@ -196,7 +199,7 @@ proptest! {
     }
 
     #[test]
-    fn table_ids_sort_and_read_back(a: u64, b: u64) {
+    fn table_ids_sort_and_read_back(a in prop_oneof![0..300_u64, 0..70_000_u64, any::<u64>()], b in any::<u64>()) {
         let (x, y) = (KeyBuilder::new().table(a).finish(), KeyBuilder::new().table(b).finish());
         prop_assert_eq!(x.cmp(&y), a.cmp(&b));
         prop_assert_eq!(KeyReader::new(&x).table(), Ok(a));
