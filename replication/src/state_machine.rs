@@ -57,7 +57,7 @@ pub trait StateMachine: Debug + Send + Sync + 'static {
     /// must be applied any more.
     fn is_over(&self) -> bool;
 
-    /// Whether followers may learn of commits a few milliseconds late, which saves messages. That is
+    /// Whether followers may learn of entries and commits a few milliseconds late, which saves messages. That is
     /// the case if no commit waits for a follower to apply an entry.
     fn followers_may_lag(&self) -> bool {
         false

@@ -167,7 +167,9 @@ impl Uncertainty {
         lock(&self.backlog).end().since(self.env.moment())
     }
 
-    fn allowance_since(&self, began: Moment) -> Duration {
+    /// The allowance of a request that was sent at `began`.
+    #[must_use]
+    pub fn allowance_since(&self, began: Moment) -> Duration {
         let transfers = lock(&self.backlog).end().since(began);
         (self.margin() * 2 + transfers).min(Self::MAX_ALLOWANCE)
     }
@@ -182,18 +184,22 @@ impl Uncertainty {
         base: Duration,
         future: F,
     ) -> Result<F::Output, Elapsed> {
-        let (began, mut limit) = (self.env.moment(), base + self.allowance());
-        let mut future = pin!(future);
+        match select(pin!(future), pin!(self.deadline(base))).await {
+            Either::Left((output, _)) => Ok(output),
+            Either::Right(_) => Err(Elapsed),
+        }
+    }
+
+    /// It reads no clock before it is polled, which a future that is ready at once prevents.
+    async fn deadline(&self, base: Duration) {
+        let (began, mut passed) = (self.env.moment(), None);
         loop {
-            let deadline = self.env.sleep_until(began.plus(limit));
-            if let Either::Left((output, _)) = select(future.as_mut(), deadline).await {
-                return Ok(output);
+            let limit = base + self.allowance_since(began);
+            if Some(limit) <= passed {
+                return;
             }
-            let extended = base + self.allowance_since(began);
-            if extended <= limit {
-                return Err(Elapsed);
-            }
-            limit = extended;
+            self.env.sleep_until(began.plus(limit)).await;
+            passed = Some(limit);
         }
     }
 }

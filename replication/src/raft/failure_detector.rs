@@ -3,6 +3,7 @@
 //! A node's *epoch* changes when the node restarts or gives up all its leader leases. A *group
 //! heartbeat* is a leader's empty append that carries this epoch. See `raft::liveness`.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use meridian_storage::NodeId;
 use meridian_truetime::{Env, EnvironmentExt};
 use tokio::sync::Notify;
 
-use super::liveness::{Contact, Epoch, GroupHeartbeat, Liveness, Role};
+use super::liveness::{Contact, Epoch, GroupHeartbeat, Liveness, Role, Summary};
 use super::mutex::lock;
 use super::timing::Timing;
 
@@ -22,13 +23,25 @@ pub(super) struct FailureDetector {
     /// Wakes the heartbeat task before the end of its interval.
     pub(super) heartbeat_due: Notify,
     liveness: Mutex<Liveness>,
+    changes: AtomicU64,
 }
 
 impl FailureDetector {
     pub(super) fn new(node: NodeId, env: &Env, timing: Timing) -> Self {
         let liveness =
             Liveness::new(env.random(), timing.election_min, timing.election_max, env.fork_rng());
-        Self { node, env: Arc::clone(env), heartbeat_due: Notify::new(), liveness: liveness.into() }
+        let (heartbeat_due, changes) = Default::default();
+        Self { node, env: Arc::clone(env), heartbeat_due, liveness: liveness.into(), changes }
+    }
+
+    /// Records that some replica may have work, so that the next polls are not [skipped](super::rest).
+    pub(super) fn note_change(&self) {
+        self.changes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The peers' liveness, and how many changes were noted.
+    pub(super) fn summary(&self) -> (Summary, u64) {
+        (lock(&self.liveness).summary(self.env.moment()), self.changes.load(Ordering::Relaxed))
     }
 
     pub(super) fn epoch(&self) -> Epoch {

@@ -1,7 +1,7 @@
 //! The components of a replica, which it shares with the connections that openraft drives.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use meridian_storage::TabletId;
 use meridian_truetime::Env;
@@ -10,6 +10,7 @@ use super::group_lease::GroupLease;
 use super::group_liveness::GroupLiveness;
 use super::machine::ApplyState;
 use super::node_leases::NodeLeases;
+use super::spares::Spares;
 use super::timing::Timing;
 use super::vote_cache::VoteCache;
 use crate::net::Transport;
@@ -29,6 +30,7 @@ pub(super) struct Group {
     pub(super) lease: GroupLease,
     pub(super) liveness: GroupLiveness,
     pub(super) votes: VoteCache,
+    pub(super) spares: Mutex<Spares>,
     /// Whether a failure of the openraft instance has been reported.
     pub(super) has_failed: AtomicBool,
 }

@@ -291,6 +291,7 @@ impl GroupLease {
 
     /// Records a leadership transfer, and returns whether it is the first of its term.
     pub(super) fn start_transfer(&self, term: u64, to: NodeId) -> bool {
+        self.leases.detector.note_change();
         lock(&self.state).transfer.replace((term, to)).is_none_or(|it| it.0 != term)
     }
 

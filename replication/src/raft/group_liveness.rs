@@ -67,6 +67,7 @@ impl GroupLiveness {
 
     /// Records a group heartbeat of the leader.
     pub(super) fn on_heartbeat(&self, heartbeat: GroupHeartbeat) {
+        self.detector.note_change();
         let last = lock(&self.state).last_heartbeat.replace(heartbeat);
         if last.is_some_and(|it| it.term == heartbeat.term && it.epoch != heartbeat.epoch) {
             self.detector.on_new_epoch(heartbeat.leader);
@@ -81,6 +82,7 @@ impl GroupLiveness {
     /// Stops treating the leader of `term` as alive, because that leader is transferring
     /// leadership. If the transfer fails, this replica therefore starts an election.
     pub(super) fn forget_leader(&self, term: u64) {
+        self.detector.note_change();
         lock(&self.state).last_heartbeat.take_if(|it| it.term == term);
     }
 
@@ -96,6 +98,7 @@ impl GroupLiveness {
 
     /// Records whether a campaign task is running, and returns the previous value.
     pub(super) fn set_campaigning(&self, is_campaigning: bool) -> bool {
+        self.detector.note_change();
         std::mem::replace(&mut lock(&self.state).is_campaigning, is_campaigning)
     }
 
@@ -110,6 +113,9 @@ impl GroupLiveness {
     /// election: a majority has just voted for it, but may not have answered a node heartbeat yet.
     pub(super) fn check_quorum(&self, role: Role, followers: &[Follower], grace: Duration) {
         let (now, has_quorum) = (self.detector.env.moment(), self.has_quorum(followers));
+        if !has_quorum {
+            self.detector.note_change();
+        }
         let mut state = lock(&self.state);
         state.elected = match role {
             Role::Leader { term } => state.elected.filter(|it| it.0 == term).or(Some((term, now))),
@@ -123,6 +129,7 @@ impl GroupLiveness {
     }
 
     pub(super) fn confirming(&self) -> Confirming<'_> {
+        self.detector.note_change();
         lock(&self.state).confirmations += 1;
         Confirming(self)
     }
@@ -140,6 +147,7 @@ impl GroupLiveness {
 
     /// Makes the leader send another group heartbeat to a follower.
     pub(super) fn forget_acknowledged(&self, follower: NodeId) {
+        self.detector.note_change();
         lock(&self.state).acknowledged.remove(&follower);
     }
 

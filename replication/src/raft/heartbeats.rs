@@ -4,8 +4,8 @@
 //! local leader. The heartbeat carries the sender's liveness *epoch* (`raft::liveness`), and asks
 //! for a *promise* to support the sender's leader leases for some time (`raft::lease`).
 //!
-//! A second task polls every replica for work that is due, such as an election. Polling costs a few
-//! hundred nanoseconds per replica and, unlike notifications, cannot miss an event. The periodic
+//! A second task polls every replica for work that is due, such as an election. Unlike notifications,
+//! polling cannot miss an event; an idle node only [polls less often](super::rest). The periodic
 //! heartbeats never wait for the polling.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use meridian_storage::{NodeId, TabletId};
+use meridian_storage::{LogStore, NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 use openraft::errors::Fatal;
@@ -29,6 +29,8 @@ use super::messages::respond;
 use super::mutex::lock;
 use super::node_leases::NodeLeases;
 use super::replica::Replica;
+use super::rest::Rest;
+use super::spares::{Ranking, Spares};
 use super::timing::Timing;
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, Outgoing, Service, ServiceError, Transport};
@@ -47,6 +49,7 @@ pub(super) struct Heartbeats {
     timing: Timing,
     replicas: Arc<Replicas>,
     leases: Arc<NodeLeases>,
+    ranking: Arc<Mutex<Ranking>>,
     /// The nodes that followed a local leader at the last poll.
     followers: Mutex<BTreeSet<NodeId>>,
     elections: Arc<ElectionQueue>,
@@ -77,22 +80,26 @@ impl Heartbeats {
         timing: Timing,
         replicas: Arc<Replicas>,
         leases: Arc<NodeLeases>,
+        ranking: Arc<Mutex<Ranking>>,
     ) -> Self {
         let (env, (followers, elections)) = (Arc::clone(&leases.detector.env), Default::default());
-        Self { env, transport, timing, replicas, leases, followers, elections }
+        Self { env, transport, timing, replicas, leases, ranking, followers, elections }
     }
 
     /// Polls the replicas once per interval, and sends a first node heartbeat to each peer that has
     /// begun to follow a local leader. Notifying `heartbeat_due` starts a poll early. After such a
     /// poll, every peer that follows a local leader gets a node heartbeat.
-    pub(super) async fn poll_loop(this: Weak<Self>) {
-        let mut is_requested = false;
+    pub(super) async fn poll_loop(this: Weak<Self>, logs: LogStore) {
+        let (mut is_requested, mut rest) = (false, Rest::default());
         while let Some(this) = this.upgrade() {
             let pause = this.env.sleep(this.timing.heartbeat);
-            let followers = this.poll_all().await;
-            let known = std::mem::replace(&mut *lock(&this.followers), followers.clone());
-            let urgent = followers.iter().filter(|peer| is_requested || !known.contains(peer));
-            urgent.for_each(|peer| this.env.spawn(Arc::clone(&this).send(*peer)));
+            if !rest.may_skip((this.leases.detector.summary(), logs.change_count())) || is_requested
+            {
+                let followers = this.poll_all().await;
+                let known = std::mem::replace(&mut *lock(&this.followers), followers.clone());
+                let urgent = followers.iter().filter(|peer| is_requested || !known.contains(peer));
+                urgent.for_each(|peer| this.env.spawn(Arc::clone(&this).send(*peer)));
+            }
             let request = std::pin::pin!(this.leases.detector.heartbeat_due.notified());
             is_requested = matches!(select(pause, request).await, Either::Right(_));
         }
@@ -150,10 +157,11 @@ impl Heartbeats {
         let replicas: Vec<Replica> = lock(&self.replicas).values().cloned().collect();
         let mut peers = BTreeSet::new();
         self.leases.renew_own_promise();
-        let epoch = self.leases.detector.epoch();
+        let (epoch, ranking) = (self.leases.detector.epoch(), lock(&self.ranking).update());
         for replica in replicas {
             match replica.instance.stop_reason() {
-                None => peers.extend(self.poll(&replica, epoch).await.iter().map(|it| it.node)),
+                None => peers
+                    .extend(self.poll(&replica, epoch, &ranking).await.iter().map(|it| it.node)),
                 // The replica was closed after the list was copied.
                 Some(Fatal::Stopped) => {}
                 Some(_) if replica.group.has_failed.swap(true, Ordering::Relaxed) => {}
@@ -168,7 +176,7 @@ impl Heartbeats {
     }
 
     /// Starts the work that is due for a replica. Returns its followers, if it is the leader.
-    async fn poll(&self, replica: &Replica, epoch: Epoch) -> Vec<Follower> {
+    async fn poll(&self, replica: &Replica, epoch: Epoch, ranking: &[NodeId]) -> Vec<Follower> {
         let Replica { group, instance, handover } = replica;
         replica.trim_log();
         let (role, followers) = instance.role();
@@ -179,11 +187,16 @@ impl Heartbeats {
         group.liveness.check_quorum(role, &followers, self.timing.election_max);
         if let Role::Leader { term } = role {
             group.lease.follow_epoch(term, epoch);
+            let voters = followers.iter().filter(|it| it.is_voter).map(|it| it.node);
+            lock(&group.spares).choose(voters, ranking);
             if let Some(to) = group.lease.transfer_target(term) {
                 handover.transfer(to).await;
             } else if group.liveness.needs_heartbeat(&followers, term, replica.applied()) {
+                self.leases.detector.note_change();
                 instance.send_heartbeat().await;
             }
+        } else {
+            *lock(&group.spares) = Spares::default();
         }
         followers
     }

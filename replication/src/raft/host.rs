@@ -1,15 +1,19 @@
 //! The Raft host of a node: opens and closes its replicas, and starts the services and periodic
 //! tasks that they share.
 
+use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use meridian_storage::{LogMeta, NodeId, Storage, TabletId};
 use meridian_truetime::events::{Event, StorageFile};
+use meridian_truetime::threads::blocking;
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::runtime::Handle;
 
 use super::failure_detector::FailureDetector;
 use super::group::Group;
@@ -101,11 +105,14 @@ impl Host {
         let promises = record.promises(clock.now(), timing.lease, &uncertainty);
         let leases =
             Arc::new(NodeLeases::new(detector, clock, uncertainty, timing.lease, promises));
+        let opening = (SERVICE, encode(&StreamHeader::Appends).unwrap_or_default());
+        let peers = Arc::new(PeerStreams::new(Arc::clone(&env), Arc::clone(&transport), opening));
         let heartbeats = Arc::new(Heartbeats::new(
             Arc::clone(&transport),
             timing,
             Arc::clone(&replicas),
             Arc::clone(&leases),
+            Arc::clone(&peers.ranking),
         ));
         let service =
             RaftService::new(Arc::clone(&replicas), Arc::clone(&env), storage.data.spool());
@@ -114,10 +121,11 @@ impl Host {
         let watchdog = Watchdog::new(storage.health().clone());
         let weak = || Arc::downgrade(&heartbeats);
         env.spawn(watchdog.vital("the lease record", Heartbeats::record_loop(weak(), record)));
-        env.spawn(watchdog.vital("the election timer", Heartbeats::poll_loop(weak())));
+        env.spawn(
+            watchdog
+                .vital("the election timer", Heartbeats::poll_loop(weak(), storage.logs.clone())),
+        );
         env.spawn(watchdog.vital("the heartbeat", Heartbeats::send_loop(weak())));
-        let opening = (SERVICE, encode(&StreamHeader::Appends).unwrap_or_default());
-        let peers = Arc::new(PeerStreams::new(Arc::clone(&env), Arc::clone(&transport), opening));
         Self {
             node,
             env,
@@ -173,12 +181,17 @@ impl Host {
         let network = Network { group: Arc::clone(&shared), peers: Arc::clone(&self.peers) };
         let config = self.timing.config(&*self.env).validate().map_err(io::Error::other)?;
         let quorum_timeout = Duration::from_millis(self.env.tokio_millis(self.timing.election_max));
-        let raft = Raft::new(self.node.get(), Arc::new(config), network, log, adapter)
-            .await
-            .map_err(io::Error::other)?;
+        let mut raft = pin!(Raft::new(self.node.get(), Arc::new(config), network, log, adapter));
+        // openraft starts its tasks on the current runtime, which may be that of the sessions.
+        let raft = poll_fn(|context| {
+            let _entered = self.env.node_runtime().map(Handle::enter);
+            raft.as_mut().poll(context)
+        });
+        let raft = raft.await.map_err(io::Error::other)?;
         let instance = Instance { raft, node: self.node, quorum_timeout, floor, may_lack_floor };
         let replica = Replica::new(shared, instance);
         lock(&self.replicas).insert(group, replica.clone());
+        self.leases.detector.note_change();
         let replicas = Arc::downgrade(&self.replicas);
         self.env.spawn(watch(replica.clone(), replicas, self.watchdog.clone()));
         Ok(replica)
@@ -203,6 +216,7 @@ impl Host {
             lease: GroupLease::new(id, Arc::clone(&self.leases), parent_lease),
             liveness: GroupLiveness::new(Arc::clone(&self.leases.detector)),
             votes: VoteCache::default(),
+            spares: Mutex::default(),
             has_failed: false.into(),
         }
     }
@@ -221,7 +235,7 @@ impl Host {
 
     /// Runs `change` while no replica of this node applies entries.
     pub fn with_apply_paused<T>(&self, change: impl FnOnce() -> T) -> T {
-        let _paused = self.applying.write().unwrap_or_else(PoisonError::into_inner);
+        let _paused = blocking(|| self.applying.write().unwrap_or_else(PoisonError::into_inner));
         change()
     }
 

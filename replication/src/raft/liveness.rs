@@ -121,6 +121,13 @@ struct Peer {
     returned: Option<Moment>,
 }
 
+/// See [`Liveness::summary`]. It can only be compared.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Summary {
+    epoch: Epoch,
+    peers: Vec<(Option<Epoch>, bool, Option<Contact>)>,
+}
+
 /// A node's own epoch, and the last heartbeat and response of each peer.
 #[derive(Debug)]
 pub(super) struct Liveness {
@@ -231,6 +238,16 @@ impl Liveness {
         peer.map_or(Duration::ZERO, |peer| {
             peer.returned.map_or(Duration::MAX, |since| now.since(since))
         })
+    }
+
+    /// The part of the state that decides whether any replica needs an election or a group heartbeat.
+    pub(super) fn summary(&self, now: Moment) -> Summary {
+        let status = |(node, peer): (&NodeId, &Peer)| {
+            let alive = peer.heartbeat.filter(|(at, _)| now.since(*at) <= peer.timeout);
+            let is_announcing = peer.new_epoch.is_some_and(|at| now.since(at) <= self.longest);
+            (alive.map(|(_, epoch)| epoch), is_announcing, self.contact(now, *node))
+        };
+        Summary { epoch: self.epoch, peers: self.peers.iter().map(status).collect() }
     }
 
     /// Whether a replica has no live leader, given the last group heartbeat that it has received.

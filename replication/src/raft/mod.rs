@@ -11,7 +11,7 @@
 //!
 //! | layer | files |
 //! |---|---|
-//! | pure state machines and data | `types`, `timing`, `liveness`, [`lease`], `log_trimming`, `commit_notice`, `messages` |
+//! | pure state machines and data | `types`, `timing`, `liveness`, [`lease`], `log_trimming`, `commit_notice`, `spares`, `rest`, `messages` |
 //! | openraft's storage and instance | `log`, `machine`, `instance` |
 //! | state of the node | `failure_detector`, `node_leases`, `lease_record`, `peer_stream` |
 //! | state of one replica | `group_liveness`, `group_lease`, `vote_cache`, `group` |
@@ -69,7 +69,9 @@ mod peer_stream;
 mod pipeline;
 mod rebuild;
 mod replica;
+mod rest;
 mod service;
+mod spares;
 #[cfg(test)]
 mod tests;
 mod timing;

@@ -18,6 +18,7 @@ use meridian_truetime::{Env, EnvironmentExt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use super::spares::Ranking;
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, NetError, Outgoing, ServiceError, ServiceName, Transport};
 
@@ -84,6 +85,7 @@ pub(crate) struct PeerStreams {
     /// The service to which streams are opened, and the first message of each stream.
     opening: (ServiceName, Bytes),
     open: Mutex<BTreeMap<NodeId, Weak<PeerStream>>>,
+    pub(super) ranking: Arc<Mutex<Ranking>>,
 }
 
 #[derive(Debug)]
@@ -118,7 +120,7 @@ impl PeerStreams {
         transport: Arc<dyn Transport>,
         opening: (ServiceName, Bytes),
     ) -> Self {
-        Self { env, transport, opening, open: Mutex::default() }
+        Self { env, transport, opening, open: Mutex::default(), ranking: Arc::default() }
     }
 
     /// Opens a channel to a group's replica on `peer`. A connection failure is reported when a

@@ -8,17 +8,20 @@
 //!
 //! A *commit notice* is an append without entries, which only updates the commit index.
 
+use std::collections::VecDeque;
 use std::pin::pin;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select};
 use futures::{Stream, StreamExt};
+use meridian_truetime::Moment;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 
 use super::commit_notice::AppendTimes;
 use super::connection::{Connection, broken, received};
 use super::group::Group;
 use super::messages::StreamHeader;
+use super::mutex::lock;
 use super::peer_stream::Channel;
 use super::types::{LogId, RaftTypes, RpcError};
 use crate::codec::encode;
@@ -27,6 +30,9 @@ use crate::net::{Incoming, NetError, Outgoing};
 /// The maximum number of appends in flight. This is enough for one entry and one commit notice per
 /// millisecond at a round trip of 500 ms.
 const MAX_IN_FLIGHT: usize = 1_024;
+
+/// A larger append is not timed, and does not make the next one wait for a [slot](super::spares).
+const SMALL_APPEND: usize = 64 << 10;
 
 type Request = Box<AppendEntriesRequest<RaftTypes>>;
 type Answer = Result<StreamAppendResult<RaftTypes>, RpcError>;
@@ -65,8 +71,12 @@ pub(super) struct Pipeline<'c, S> {
     connection: &'c Connection,
     input: Option<S>,
     routes: Routes,
-    /// The number of unanswered requests. Responses arrive in request order.
-    in_flight: usize,
+    /// The unanswered requests, with the time at which each small append was sent. Responses arrive in
+    /// request order.
+    in_flight: VecDeque<Option<Moment>>,
+    /// For a spare, the timer until which no request is taken from `input`. openraft then puts all new
+    /// entries into one request.
+    slot: Option<BoxFuture<'static, ()>>,
     /// A request that does not fit into the channel, and is sent on the group's own stream once
     /// nothing is in flight.
     overflow: Option<Bytes>,
@@ -85,7 +95,8 @@ where
             connection,
             input: Some(input),
             routes: Routes::default(),
-            in_flight: 0,
+            in_flight: VecDeque::new(),
+            slot: None,
             overflow: None,
             appends: AppendTimes::default(),
             notice: None,
@@ -96,17 +107,17 @@ where
     /// once openraft's stream of requests (`input`) has ended and nothing is left to send or
     /// receive.
     pub(super) async fn next(&mut self) -> Option<Answer> {
-        if self.in_flight == 0
+        if self.in_flight.is_empty()
             && let Some(message) = self.overflow.take()
             && let Err(error) = self.send_on_own_stream(message).await
         {
             return Some(Err(error));
         }
         let mut silence = self.connection.silence();
-        while self.input.is_some() || self.in_flight > 0 || self.notice.is_some() {
+        while self.input.is_some() || !self.in_flight.is_empty() || self.notice.is_some() {
             let request = match self.event(&mut silence).await {
                 Event::Answer(answer) => {
-                    self.in_flight -= 1;
+                    self.on_answer(&answer);
                     return Some(answer);
                 }
                 Event::Silence(error) => {
@@ -126,7 +137,7 @@ where
                 }
             };
             let Some(request) = request else { continue };
-            if self.in_flight == 0 {
+            if self.in_flight.is_empty() {
                 silence = self.connection.silence();
             }
             if let Err(error) = self.send(&request).await {
@@ -136,11 +147,27 @@ where
         None
     }
 
+    fn on_answer(&mut self, answer: &Answer) {
+        let Connection { group, peers, target, .. } = self.connection;
+        let sent = self.in_flight.pop_front().flatten();
+        if let Ok(Ok(Some(matched))) = answer {
+            lock(&group.spares).on_acknowledged(*target, matched.index);
+            if let Some(sent) = sent {
+                lock(&peers.ranking).record(*target, group.env.moment().since(sent));
+            }
+        }
+    }
+
     async fn event(&mut self, silence: &mut BoxFuture<'static, RpcError>) -> Event {
-        let may_send = self.in_flight < MAX_IN_FLIGHT && self.overflow.is_none();
+        let may_send = self.in_flight.len() < MAX_IN_FLIGHT && self.overflow.is_none();
         let input = self.input.as_mut().filter(|_| may_send);
         let due = self.notice.as_mut().map(|(_, due)| due);
+        let slot = &mut self.slot;
         let send = async {
+            if let Some(timer) = slot {
+                timer.await;
+                *slot = None;
+            }
             match select(pin!(or_never(input.map(StreamExt::next))), pin!(or_never(due))).await {
                 Either::Left((Some(request), _)) => Event::Request(Box::new(request)),
                 Either::Left((None, _)) => Event::End,
@@ -153,7 +180,7 @@ where
                 Either::Right((error, _)) => Event::Silence(error),
             }
         };
-        let receive = or_never((self.in_flight > 0).then_some(receive));
+        let receive = or_never((!self.in_flight.is_empty()).then_some(receive));
         select(pin!(receive), pin!(send)).await.factor_first().0
     }
 
@@ -183,7 +210,8 @@ where
         let matched = group.votes.matched(*target, &request.vote)?;
         // Respond from the cache only when no request is in flight, so that responses stay in
         // order.
-        (self.in_flight == 0 && request.prev_log_id < Some(matched)).then_some(last.min(matched))
+        (self.in_flight.is_empty() && request.prev_log_id < Some(matched))
+            .then_some(last.min(matched))
     }
 
     async fn send(&mut self, request: &Request) -> Result<(), RpcError> {
@@ -192,14 +220,20 @@ where
         let open = || self.connection.peers.channel(*target, group.id);
         let channel = self.routes.shared.get_or_insert_with(open);
         let fits = channel.fits(message.len());
-        let uses_own = if self.in_flight == 0 { !fits } else { self.routes.uses_own };
+        let uses_own = if self.in_flight.is_empty() { !fits } else { self.routes.uses_own };
         if uses_own {
             return self.send_on_own_stream(message).await;
         }
         if fits {
+            let is_small = !request.entries.is_empty() && message.len() <= SMALL_APPEND;
             channel.send(message);
             self.routes.uses_own = false;
-            self.in_flight += 1;
+            let sent = is_small.then(|| group.env.moment());
+            self.in_flight.push_back(sent);
+            let slot = sent
+                .filter(|_| group.machine.followers_may_lag())
+                .and_then(|now| lock(&group.spares).next_slot(*target, now));
+            self.slot = slot.map(|slot| group.env.sleep_until(slot));
         } else {
             self.overflow = Some(message);
         }
@@ -216,7 +250,7 @@ where
         };
         self.connection.send(outgoing, message).await?;
         self.routes.uses_own = true;
-        self.in_flight += 1;
+        self.in_flight.push_back(None);
         Ok(())
     }
 }

@@ -24,7 +24,9 @@ use super::group::Group;
 use super::handover::Handover;
 use super::instance::Instance;
 use super::log_trimming::CATCH_UP;
+use super::mutex::lock;
 use super::node_leases::NodeLeases;
+use super::spares::Spares;
 use super::types::{Command, Member, NO_NODE, RaftTypes};
 use crate::applier::Progress;
 use crate::failpoints;
@@ -439,6 +441,8 @@ impl Replica {
     /// Transfers leadership to the node `to`, after a short wait for it to catch up. Nothing
     /// happens if it lags far behind or is not a voter.
     pub async fn transfer_leader(&self, to: NodeId) {
+        // The target must get the last entries at once.
+        *lock(&self.group.spares) = Spares::default();
         self.handover.await_catch_up(to).await;
         self.handover.transfer(to).await;
     }

@@ -20,6 +20,7 @@ mod one_entry;
 mod paper;
 mod processes;
 mod schema;
+mod spares;
 mod stale;
 mod tablets;
 mod transactions;
