@@ -55,7 +55,7 @@ pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced> {
 async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced> {
     let calvin = node.calvin();
     let began = node.env().moment();
-    let give_up = Retry::new(node, RETRY_TIMEOUT).deadline;
+    let give_up = Retry::new(node, RETRY_TIMEOUT).deadline();
     loop {
         calvin.check()?;
         let id = node.transactions.next_id();

@@ -208,7 +208,7 @@ impl Comparison<'_> {
         if let Some(error) = self.down.get(&node) {
             return (node, Err(error.clone()));
         }
-        let deadline = Retry::new(self.node, CATCH_UP).deadline;
+        let deadline = Retry::new(self.node, CATCH_UP).deadline();
         loop {
             let request = Stale::Digest { tablet, range: range.clone(), at: self.at };
             match ask(self.node, node, tablet, Request::Stale(request), Effect::Repeatable).await {

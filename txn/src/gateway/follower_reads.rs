@@ -75,9 +75,8 @@ pub(super) async fn at_lease_holder<T>(
 
 /// See [`Node::lease_holder`].
 pub(super) fn lease_holder(node: &Node, tablet: TabletId) -> Option<NodeId> {
-    let all = node.tablet_map.all();
-    let descriptor = all.iter().find(|it| it.id == tablet && it.placement.is_global())?;
-    nearest(node, descriptor).first().copied()
+    let descriptor = node.tablet_map.is_global(tablet).then(|| node.tablet_map.get(tablet))??;
+    nearest(node, &descriptor).first().copied()
 }
 
 /// See [`Node::safe_time_near`].

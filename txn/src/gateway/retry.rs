@@ -1,8 +1,9 @@
 //! Deadlines and backoff for loops that repeat requests.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use meridian_truetime::{Env, EnvironmentExt, Moment};
+use meridian_truetime::{EnvironmentExt, Moment};
 
 use super::Node;
 use crate::api::{Result, TxnError};
@@ -17,27 +18,40 @@ pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(320);
 
 /// The state of one retry loop.
 pub(crate) struct Retry<'n> {
-    env: &'n Env,
-    pub(crate) deadline: Moment,
+    node: &'n Node,
+    began: Moment,
+    timeout: Duration,
+    /// Most loops succeed at once, and never need it.
+    deadline: OnceLock<Moment>,
     backoff: Duration,
 }
 
 impl<'n> Retry<'n> {
-    /// Sets the deadline to `now + timeout + 2 * allowance`. The allowance is the extra time that
-    /// one request may need because of clock uncertainty and large messages.
     pub(crate) fn new(node: &'n Node, timeout: Duration) -> Self {
-        let deadline = node.env().moment().plus(timeout + node.uncertainty().allowance() * 2);
-        Self { env: node.env(), deadline, backoff: MIN_BACKOFF }
+        Self {
+            node,
+            began: node.env().moment(),
+            timeout,
+            deadline: OnceLock::new(),
+            backoff: MIN_BACKOFF,
+        }
+    }
+
+    /// `began + timeout + 2 * allowance`. The allowance is the extra time that one request may need
+    /// because of clock uncertainty and large messages.
+    pub(crate) fn deadline(&self) -> Moment {
+        let allowance = || self.node.uncertainty().allowance_since(self.began);
+        *self.deadline.get_or_init(|| self.began.plus(self.timeout + allowance() * 2))
     }
 
     /// Sleeps before the next attempt. If that attempt would be past the deadline, returns `error`
     /// instead, with `NotLeader` converted to `Unavailable`.
     pub(crate) async fn pause(&self, pause: Duration, error: TxnError) -> Result<()> {
-        if self.env.moment().plus(pause) > self.deadline {
+        if self.node.env().moment().plus(pause) > self.deadline() {
             let TxnError::NotLeader { tablet, .. } = error else { return Err(error) };
             return Err(TxnError::Unavailable { tablet, reason: "it has no leader".into() });
         }
-        self.env.sleep(pause).await;
+        self.node.env().sleep(pause).await;
         Ok(())
     }
 

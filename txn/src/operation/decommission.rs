@@ -40,7 +40,7 @@ pub(super) async fn decommission(node: &Node, target: NodeId) -> Result<bool> {
         begin(node, &mut Membership::clone(&node.membership()), target, silent)?;
     }
     membership::change(node, |membership| begin(node, membership, target, silent)).await?;
-    let deadline = Retry::new(node, TIMEOUT).deadline;
+    let deadline = Retry::new(node, TIMEOUT).deadline();
     while !membership::wait_for(node, INTERVAL, |membership| membership.is_removed(target)).await {
         if node.membership().state_of(target) == Some(NodeState::Active) {
             let message = format!("the decommissioning of node {} was canceled", target.get());

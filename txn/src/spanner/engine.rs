@@ -223,7 +223,7 @@ impl AtomicCommit for TabletCommit {
         let (meta, held, wait) = (txn.meta, None, RESPONSE_TIMEOUT);
         request.txn =
             Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
-        let deadline = Retry::new(node, RETRY_TIMEOUT).deadline;
+        let deadline = Retry::new(node, RETRY_TIMEOUT).deadline();
         loop {
             let request = Request::Write(request.clone(), Timestamp::MAX, ReadCheck::default());
             let written: Result<Committed, _> =

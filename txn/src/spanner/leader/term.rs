@@ -49,7 +49,7 @@ impl Term {
     /// Returns the leader lease's expiry.
     pub(crate) async fn reserve(&self, at: Timestamp) -> Result<Timestamp> {
         let context @ TabletContext { replica, env, .. } = &*self.context;
-        let began = env.moment();
+        let mut began = None;
         loop {
             if let Some(expiry) = replica.reserve(self.number, at) {
                 return Ok(expiry);
@@ -60,7 +60,8 @@ impl Term {
             if let Some(to) = replica.transfer_target(self.number) {
                 return Err(context.not_leader(Some(to)));
             }
-            if env.moment().since(began) > LEASE_TIMEOUT + context.uncertainty.margin() {
+            let now = env.moment();
+            if now.since(*began.get_or_insert(now)) > LEASE_TIMEOUT + context.uncertainty.margin() {
                 return Err(
                     context.unavailable("its leader has no lease, or none that lasts so long")
                 );
