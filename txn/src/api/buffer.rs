@@ -1,6 +1,6 @@
 //! The write buffer of a transaction. It stays at the gateway until the commit, lets the
 //! transaction read its own writes, and rolls back to savepoints. To save memory, the buffer can
-//! *spill*: move its changes to a scratch file ([`super::spill`]).
+//! *spill*: move its changes to a scratch file ([`super::scratch_changes`]).
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use meridian_storage::{DataStore, KeyRange};
 
 use super::data::{Changes, Mutation};
 use super::error::{Result, TxnError};
-use super::spill::{OwnWrites, Spilled};
+use super::scratch_changes::SpillWriter;
+use super::spill::OwnWrites;
 
 /// A point in a transaction to which its writes can be rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub struct WriteBuffer {
     undo: Option<Vec<(Vec<u8>, Option<Mutation>)>>,
     /// The approximate size of the undo log in bytes.
     undo_size: usize,
-    spilled: Option<Spilled>,
+    spilled: Option<SpillWriter>,
     /// A range known to contain no spilled change. Writes in it skip the lookup in the scratch
     /// file, which helps when keys are written in ascending order.
     gap: Option<KeyRange>,
@@ -48,7 +49,10 @@ impl WriteBuffer {
 
     /// All changes so far.
     pub(crate) fn own_writes(&self) -> OwnWrites {
-        let spilled = self.failure.clone().map_or_else(|| Ok(self.spilled.clone()), Err);
+        let spilled = self
+            .failure
+            .clone()
+            .map_or_else(|| Ok(self.spilled.as_ref().map(|it| it.spilled.clone())), Err);
         OwnWrites { recent: Arc::clone(&self.changes), spilled }
     }
 
@@ -59,7 +63,7 @@ impl WriteBuffer {
                 tracing::warn!(%error, "could not create a scratch file");
             });
             let Ok(Some(file)) = file else { return Ok(()) };
-            self.spilled = Some(Spilled::new(file, read_limit)?);
+            self.spilled = Some(SpillWriter::new(file, read_limit)?);
         }
         self.spill_rest()
     }
@@ -83,14 +87,13 @@ impl WriteBuffer {
     /// Looks up a key's change in the scratch file. Returns `None` if a change in memory supersedes
     /// it. A read error also gives `None`, and is recorded in `self.failure`.
     fn spilled_change(&mut self, key: &[u8]) -> Option<Mutation> {
-        let spilled = self.spilled.as_ref()?;
+        let spilled = &self.spilled.as_ref()?.spilled;
         if self.gap.as_ref().is_some_and(|gap| gap.contains(key)) || self.recent(key).is_some() {
             return None;
         }
-        let found = spilled.gap_from(key).and_then(|gap| {
-            if self.gap.insert(gap).is_empty() { spilled.get(key) } else { Ok(None) }
-        });
-        found.map_err(|error| self.failure = Some(error)).ok().flatten()
+        let next = spilled.first_from(key).map_err(|error| self.failure = Some(error)).ok()?;
+        self.gap = Some(KeyRange::new(key, next.as_ref().map(|next| next.key().to_vec())));
+        next.filter(|next| next.key() == key)
     }
 
     /// About how many bytes the changes in memory take.

@@ -1,104 +1,13 @@
-//! The part of a write buffer that was moved to a scratch file, and views that include it.
-//!
-//! The file has one version for each key: the change's kind and value, or a tombstone where a
-//! change was discarded. A change in memory supersedes the one in the file.
+//! A view of a write buffer that includes the part in a [scratch file](super::scratch_changes). A change
+//! in memory supersedes the one in the file.
 
 use std::sync::Arc;
 
-use meridian_storage::{DataSnapshot, Direction, KeyRange, Scratch, WriteBatch};
-use meridian_truetime::Timestamp;
+use meridian_storage::{Direction, KeyRange};
 
 use super::data::{Changes, Mutation, changes_within};
 use super::error::{Result, TxnError};
-
-const INSERT: u8 = 0;
-const PUT: u8 = 1;
-const DELETE: u8 = 2;
-
-/// How many changes are written to the file at a time.
-const BATCH: usize = 8_192;
-
-/// The key and the value of a change in the file.
-fn stored(change: Mutation) -> (Vec<u8>, Vec<u8>) {
-    let (key, mut value, kind) = match change {
-        Mutation::Insert { key, value } => (key, value, INSERT),
-        Mutation::Put { key, value } => (key, value, PUT),
-        Mutation::Delete { key } => (key, Vec::new(), DELETE),
-    };
-    value.reserve_exact(1);
-    value.push(kind);
-    (key, value)
-}
-
-fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation> {
-    match value.pop() {
-        Some(INSERT) => Ok(Mutation::Insert { key, value }),
-        Some(PUT) => Ok(Mutation::Put { key, value }),
-        Some(DELETE) => Ok(Mutation::Delete { key }),
-        _ => Err(TxnError::Internal("a spilled change has no kind".to_owned())),
-    }
-}
-
-/// Changes in a scratch file. A clone does not see changes that are written after it was made.
-#[derive(Clone, Debug)]
-pub(crate) struct Spilled {
-    /// Declared before `file`, so that it is dropped first.
-    view: DataSnapshot,
-    file: Arc<Scratch>,
-    /// How many bytes of spilled changes one read may load into memory.
-    read_limit: usize,
-}
-
-impl Spilled {
-    pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self> {
-        Ok(Self { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit })
-    }
-
-    /// Stores changes, replacing earlier ones of the same keys. After an error, some may be missing.
-    pub(super) fn write(&mut self, mut changes: impl Iterator<Item = Mutation>) -> Result<()> {
-        loop {
-            let mut batch = WriteBatch::new();
-            for (key, value) in changes.by_ref().take(BATCH).map(stored) {
-                batch.put(key, Timestamp::MIN, Some(value));
-            }
-            if batch.is_empty() {
-                return Ok(());
-            }
-            self.view = self.file.write(batch)?;
-        }
-    }
-
-    /// Removes the change of a key.
-    pub(super) fn discard(&mut self, key: &[u8]) -> Result<()> {
-        let mut batch = WriteBatch::new();
-        batch.put(key, Timestamp::MIN, None);
-        self.view = self.file.write(batch)?;
-        Ok(())
-    }
-
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Mutation>> {
-        let value = self.view.get(key, Timestamp::MAX)?.and_then(|version| version.value);
-        value.map(|value| restored(key.to_vec(), value)).transpose()
-    }
-
-    /// The longest range that starts at `key` and has no entry in the file. The range is empty if
-    /// `key` itself has an entry.
-    pub(super) fn gap_from(&self, key: &[u8]) -> Result<KeyRange> {
-        Ok(KeyRange::new(key, self.view.first_key(&KeyRange::new(key, None))?))
-    }
-
-    /// The changes of a range, in one direction.
-    pub(crate) fn scan(
-        &self,
-        range: &KeyRange,
-        direction: Direction,
-    ) -> Result<impl Iterator<Item = Result<Mutation>> + Send + use<>> {
-        Ok(self.view.scan(range, Timestamp::MAX, direction)?.map(|row| {
-            let row = row?;
-            restored(row.key, row.value)
-        }))
-    }
-}
+use super::scratch_changes::Spilled;
 
 /// A transaction's changes at one moment, in memory or spilled.
 #[derive(Clone, Debug)]
