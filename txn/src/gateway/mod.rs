@@ -43,6 +43,7 @@ mod row_lock_service;
 pub(crate) mod rpc;
 mod search;
 mod service;
+pub(crate) mod sizes;
 pub(crate) mod startup;
 pub(crate) mod system_writes;
 pub(crate) mod table_locks;

@@ -22,6 +22,7 @@ use crate::api::{Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
+use crate::gateway::sizes::{SLICE_PAUSE, measure};
 use crate::tablets::autosplit::load::{Balance, Rate};
 use crate::tablets::autosplit::middle::{Middle, directory_of};
 use crate::tablets::autosplit::{Decision, Policy, SplitOptions, TabletStats};
@@ -30,13 +31,6 @@ use crate::tablets::placement::same_nodes;
 
 /// The interval between rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
-
-/// The pause after reading one slice of a tablet, which leaves the disk to other work.
-const SLICE_PAUSE: Duration = Duration::from_millis(1);
-
-/// The most slices of one tablet that a round measures. Without a limit, a fast-growing tablet
-/// could stall the round.
-const SLICES: u32 = 256;
 
 /// The size of a slice in bytes, when a tablet is scanned for its split key.
 const SLICE: u64 = 1 << 20;
@@ -144,20 +138,6 @@ async fn check_tablet(
         }
         Decision::Nothing | Decision::Merge => Ok(()),
     }
-}
-
-/// The size of a range in bytes; `None` if `SLICES` slices were not enough to measure it. The next
-/// round then continues.
-async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>> {
-    for _ in 0..SLICES {
-        let view = node.storage.data.snapshot()?;
-        if let Some(size) = view.size_or_measure(range)? {
-            return Ok(Some(size));
-        }
-        drop(view);
-        node.env().sleep(SLICE_PAUSE).await;
-    }
-    Ok(None)
 }
 
 /// The tablet's descriptor, or an error while it is being merged or moved.
