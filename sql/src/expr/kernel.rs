@@ -1,14 +1,15 @@
 //! The operations of a row expression that need all their operands.
 //!
 //! Integer arithmetic uses the element functions of Arrow's kernels, so values and errors agree with
-//! those of batches. Functions, and all other operators, run DataFusion's own code on one row.
+//! those of batches. Decimal arithmetic follows Arrow's rules for types. Functions, and all other
+//! operators, run DataFusion's own code on one row.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrowNativeTypeOp, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::kernels::numeric;
-use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
+use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, FieldRef, SchemaRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Operator, ScalarFunctionArgs, ScalarUDF};
@@ -69,6 +70,9 @@ impl Kernel {
             (Self::Arithmetic(op), [Int32(a), Int32(b)]) => Int32(arithmetic(*op, *a, *b)?),
             (Self::Arithmetic(op), [Int64(a), Int64(b)]) => Int64(arithmetic(*op, *a, *b)?),
             (Self::Decimal(op), [a, b]) => {
+                if let Some(value) = small_decimal(*op, a, b) {
+                    return Ok(value);
+                }
                 let compute = match op {
                     Operator::Plus => numeric::add,
                     Operator::Minus => numeric::sub,
@@ -135,6 +139,31 @@ fn holds(op: Operator, order: Ordering) -> bool {
         Operator::Gt => order.is_gt(),
         _ => order.is_ge(),
     }
+}
+
+/// The sum, difference or product of two decimals, with the type that Arrow gives it. `None` leaves NULLs,
+/// overflows and unusual types to Arrow.
+fn small_decimal(op: Operator, a: &ScalarValue, b: &ScalarValue) -> Option<ScalarValue> {
+    let parts = |value: &ScalarValue| match *value {
+        ScalarValue::Decimal128(digits, precision, scale) => {
+            let scale = u8::try_from(scale).ok()?;
+            Some((digits?, precision.checked_sub(scale)?, scale))
+        }
+        _ => None,
+    };
+    let ((a, a_whole, a_scale), (b, b_whole, b_scale)) = (parts(a)?, parts(b)?);
+    let (digits, whole, scale) = if op == Operator::Multiply {
+        (a.checked_mul(b)?, a_whole + b_whole, a_scale + b_scale)
+    } else {
+        let scale = a_scale.max(b_scale);
+        let scaled = |digits: i128, own: u8| digits.checked_mul(10_i128.pow((scale - own).into()));
+        let (a, b) = (scaled(a, a_scale)?, scaled(b, b_scale)?);
+        let digits = if op == Operator::Plus { a.checked_add(b) } else { a.checked_sub(b) };
+        (digits?, a_whole.max(b_whole), scale)
+    };
+    let precision = (whole + scale + 1).min(DECIMAL128_MAX_PRECISION);
+    (scale <= precision)
+        .then(|| ScalarValue::Decimal128(Some(digits), precision, scale.cast_signed()))
 }
 
 fn arithmetic<T: ArrowNativeTypeOp>(op: Operator, a: Option<T>, b: Option<T>) -> Result<Option<T>> {

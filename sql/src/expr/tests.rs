@@ -145,6 +145,18 @@ proptest! {
     }
 
     #[test]
+    fn decimals_of_any_type_agree(
+        parts in [(-99..99_i128, 2..=38_u8, 0..=38_u8), (-99..99_i128, 2..=38_u8, 0..=38_u8)]
+    ) {
+        let row = parts.map(|(digits, precision, scale)| {
+            ScalarValue::Decimal128(Some(digits), precision, (scale % (precision + 1)).cast_signed())
+        });
+        for op in [Operator::Plus, Operator::Minus, Operator::Multiply] {
+            agree(&binary_expr(col("a"), op, col("b")), &row);
+        }
+    }
+
+    #[test]
     fn concatenation_agrees(texts in [prop::option::of(".{0,3}"), prop::option::of(".{0,3}")]) {
         let expr = binary_expr(col("a"), Operator::StringConcat, col("b"));
         let lowered = agree(&expr, &texts.map(ScalarValue::Utf8));
