@@ -58,7 +58,7 @@ use crate::activity::Observer;
 use crate::exec::cursors::Cursors;
 use crate::exec::scan::HighWater;
 use crate::plan::resources::expr_planners;
-use crate::plan::scope::Spent;
+use crate::plan::scope::{LazyState, Spent};
 use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, NamedStatements, PgCatalog, SessionInfo, SessionNumbers};
@@ -183,7 +183,7 @@ struct PreparedState {
     lookups: Lookups,
     epoch: u64,
     isolation: isolation::Level,
-    state: Arc<SessionState>,
+    state: Arc<LazyState>,
     relations: Arc<dyn Relations>,
     database: Arc<str>,
     search_path: Arc<[String]>,
@@ -205,6 +205,29 @@ fn register(state: &mut SessionState, function: ScalarUDF) {
     use datafusion::execution::FunctionRegistry;
     // The error case is a registry that doesn't take functions.
     let _ = state.register_udf(Arc::new(function));
+}
+
+/// DataFusion's state with a session's functions and time zone.
+fn session_state(
+    resources: &Resources,
+    postgres: &PgCatalog,
+    is_deterministic: bool,
+    zone: String,
+) -> SessionState {
+    let mut state = resources.base.clone();
+    for function in postgres.functions() {
+        register(&mut state, function);
+    }
+    if is_deterministic && !mutants::is("chance-executed") {
+        for function in random::functions(None) {
+            register(&mut state, ScalarUDF::clone(&function));
+        }
+        for function in meridian_sql_functions::extensions::volatile_functions(None, || 0) {
+            register(&mut state, function);
+        }
+    }
+    state.config_mut().options_mut().execution.time_zone = Some(zone);
+    state
 }
 
 impl StatementContext {
@@ -389,22 +412,14 @@ impl StatementContext {
                 .with_changes(self.catalog_changes())
                 .with_observer(&self.observer)
                 .with_statements(&self.statements, &self.resources.statistics);
-        let mut state = self.resources.base.clone();
-        for function in postgres.functions() {
-            register(&mut state, function);
-        }
-        if self.deterministic && !mutants::is("chance-executed") {
-            for function in random::functions(None) {
-                register(&mut state, ScalarUDF::clone(&function));
-            }
-            for function in meridian_sql_functions::extensions::volatile_functions(None, || 0) {
-                register(&mut state, function);
-            }
-        }
         search_path.retain(|schema| temporary_owner(schema).is_none());
         search_path.splice(..0, self.temporary_schema.clone());
-        state.config_mut().options_mut().execution.time_zone = Some(format.to_string());
         let relations = self.resources.relations(Arc::clone(snapshot), postgres.schemas());
+        let (resources, is_deterministic, zone) =
+            (Arc::clone(&self.resources), self.deterministic, format.to_string());
+        let state = LazyState::new(Box::new(move || {
+            session_state(&resources, &postgres, is_deterministic, zone)
+        }));
         // Plans have functions in them.
         let deterministic = if self.deterministic { " determined" } else { "" };
         // A cached plan was checked for one role, under one version of its privileges.

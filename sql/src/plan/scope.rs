@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -43,6 +43,10 @@ pub(crate) trait Relations: Send + Sync {
     fn has_schema(&self, schema: &str) -> bool;
 }
 
+/// Building DataFusion's state takes a millisecond, and a cached statement with a row plan never needs it.
+/// Each forwarded or re-executed statement has a new session.
+pub(crate) type LazyState = LazyLock<SessionState, Box<dyn FnOnce() -> SessionState + Send>>;
+
 /// What one statement is planned in.
 #[derive(Clone)]
 pub(crate) struct Scope {
@@ -56,7 +60,7 @@ pub(crate) struct Scope {
     /// While a statement is bound, collects the table locks that it needs.
     pub(crate) used: Option<Arc<UsedRelations>>,
     /// DataFusion's state with the session's functions and settings.
-    pub(crate) session: Arc<SessionState>,
+    pub(crate) session: Arc<LazyState>,
     /// The same for this statement, made when it is asked for.
     pub(crate) own: OnceLock<Box<SessionState>>,
     /// When the statement's transaction began.

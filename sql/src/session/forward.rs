@@ -274,8 +274,8 @@ impl Session {
         let all = self
             .context
             .settings()
-            .all()
-            .map(|(name, value, _)| (name.to_owned(), value.to_owned()));
+            .for_forwarding()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let mut settings: BTreeMap<String, String> = all.collect();
         // It is the gateway that gives up.
         settings.remove("statement_timeout");
@@ -370,6 +370,10 @@ impl ForwardService {
 }
 
 impl Service for ForwardService {
+    fn runs_sql(&self) -> bool {
+        true
+    }
+
     fn call<'s: 'f, 'f>(
         &'s self,
         _: NodeId,

@@ -72,8 +72,7 @@ impl Session {
     pub(super) fn publish(&self, change: impl FnOnce(&mut Status)) {
         let Some(own) = &self.registration else { return };
         let (context, mut status) = (&self.context, own.entry.status());
-        let application = context.settings().get("application_name").map_or("", |(_, name)| name);
-        let application = prefix(application, NAME_BYTES);
+        let application = prefix(context.settings().application_name(), NAME_BYTES);
         if status.application != application {
             application.clone_into(&mut status.application);
         }

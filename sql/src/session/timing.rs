@@ -157,9 +157,7 @@ impl Session {
         self.timing.preparation = Mutex::default();
         let waits = self.timing.series.take();
         self.timing.last_series = waits.unwrap_or_default();
-        if let Some(waits) =
-            waits.filter(|_| self.context.settings().is_on("meridian.report_waits"))
-        {
+        if let Some(waits) = waits.filter(|_| self.context.settings().reports_waits()) {
             let field = |cause: &Cause| {
                 format!("\"{}_ms\": {:.3}, ", cause.name(), millis(waits.of(*cause)))
             };

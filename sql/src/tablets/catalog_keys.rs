@@ -8,8 +8,8 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, Mode,
-    OwnWrites, Row, RowLock, Savepoint, TxnError, Visits, Wait,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, LockMode,
+    Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::fragment::Fragment;
@@ -40,15 +40,15 @@ impl Transaction for InDatabase {
         Ok(rows.map(|(row, key)| row.map(|row| Row { key, ..row })).collect())
     }
 
-    async fn row_for_update(
+    async fn row_locked(
         &self,
         tablet: TabletId,
         planned: (u64, u64),
         key: &KeyRange,
-        mode: RowLock,
+        mode: LockMode,
         wait: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
-        self.inner.row_for_update(tablet, planned, key, mode, wait).await
+        self.inner.row_locked(tablet, planned, key, mode, wait).await
     }
 
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {

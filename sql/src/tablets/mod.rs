@@ -34,11 +34,11 @@ use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
     CommitReport, LockEpoch, LockMode, LostGroup, Mode, Node, OwnWrites, PlacementChange, ReadAt,
-    Readers, ReplicaCheck, Row, RowLock, Savepoint, ScanRequest, ScanResult, TabletDescriptor,
-    TxnError, Visits, Wait, table_range,
+    Readers, ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError,
+    Visits, Wait, table_range,
 };
 
-use self::fragment::Fragment;
+use self::fragment::{Access, Fragment};
 
 /// The batches of a fragment, and the timestamp that they were read at.
 pub struct FragmentRead {
@@ -221,15 +221,15 @@ pub trait Transaction: Debug + Send + Sync {
         }
     }
 
-    /// Locks one key for update, and returns the read timestamp and the stored row, without the
+    /// Locks one key, and returns the read timestamp and the stored row, without the
     /// transaction's own change. `planned` is the table's id and version. `None` means that the caller
     /// must use [`Self::fragment`].
-    async fn row_for_update(
+    async fn row_locked(
         &self,
         _tablet: TabletId,
         _planned: (u64, u64),
         _key: &KeyRange,
-        _mode: RowLock,
+        _mode: LockMode,
         _wait: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
         Ok(None)
@@ -376,6 +376,18 @@ pub trait Tablets: Debug + Send + Sync {
         tablet: TabletId,
         fragment: Fragment,
     ) -> Result<FragmentRead, ReadError>;
+
+    /// Reads one key at its tablet's leader, and returns the read timestamp and the row. `planned` is the
+    /// table's id and version. `None` means that the caller must use [`Self::fragment`].
+    async fn row(
+        &self,
+        _tablet: TabletId,
+        _planned: (u64, u64),
+        _key: &KeyRange,
+        _access: Access,
+    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
+        Ok(None)
+    }
 
     /// Up to which timestamp the nearest replicas of all of these tablets can serve reads now.
     async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError>;

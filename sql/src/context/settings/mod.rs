@@ -2,6 +2,7 @@
 //! have a dot in their names.
 
 mod definitions;
+mod parsed;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use meridian_sql_types::{SessionFormat, SqlError, SqlState, TimeZone};
 use meridian_txn::{CommitProtocol, Protocol};
 
 use self::definitions::{Kind, SETTINGS, Setting};
+use self::parsed::{Parsed, ParsedCache};
 use super::authority::NO_ROLE;
 use super::isolation::Level;
 use super::staleness::ReadStaleness;
@@ -29,6 +31,8 @@ pub(crate) struct Settings {
     local: BTreeMap<Name, String>,
     /// What RESET goes back to: given at the connection's start.
     initial: BTreeMap<Name, String>,
+    /// Must be cleared whenever those change.
+    parsed: ParsedCache,
     /// If false, every isolation level is accepted and means SERIALIZABLE.
     pub(super) has_weak_isolation: bool,
 }
@@ -44,6 +48,7 @@ impl Settings {
             changed: BTreeMap::new(),
             local: BTreeMap::new(),
             initial,
+            parsed: ParsedCache::default(),
             has_weak_isolation: false,
         }
     }
@@ -59,6 +64,7 @@ impl Settings {
             let value = normalized(setting, value, self.value(setting))?;
             self.check_protocol(setting, &value)?;
             self.initial.insert(setting.name.into(), value);
+            self.parsed.clear();
         } else if let Some(name) = custom(name) {
             self.initial.insert(name, value.to_owned());
         }
@@ -168,6 +174,7 @@ impl Settings {
     }
 
     fn store(&mut self, name: Name, value: String, local: bool) {
+        self.parsed.clear();
         if local {
             self.local.insert(name, value);
         } else {
@@ -194,6 +201,7 @@ impl Settings {
     /// `42704` for an unknown name.
     pub(crate) fn reset(&mut self, name: &str) -> Result<Option<(String, String)>, SqlError> {
         let name = Self::canonical_name(name)?;
+        self.parsed.clear();
         let changed = self.local.remove(&name).is_some();
         let changed = self.changed.remove(&name).is_some() || changed;
         let Some(setting) = find(&name) else {
@@ -234,57 +242,68 @@ impl Settings {
         SETTINGS.iter().map(|s| (s.name, self.value(s), s.description))
     }
 
+    /// The names and values that another node's session would not have by default. The isolation level
+    /// depends on the node's options.
+    pub(crate) fn for_forwarding(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let may_differ =
+            |it: &&Setting| self.given(it.name).is_some() || it.name.ends_with("_isolation");
+        SETTINGS.iter().filter(may_differ).map(|it| (it.name, self.value(it)))
+    }
+
     /// Those that a client is told at the start.
     pub(crate) fn reported(&self) -> Vec<(String, String)> {
         let reported = SETTINGS.iter().filter(|setting| setting.reported);
         reported.map(|s| (s.name.to_owned(), self.value(s).to_owned())).collect()
     }
 
+    fn parsed(&self) -> &Parsed {
+        self.parsed.get(|name| self.get(name).map_or("", |(_, value)| value))
+    }
+
     pub(crate) fn format(&self) -> SessionFormat {
-        let value = |name| self.get(name).map_or("", |(_, value)| value);
-        // SET has refused values that do not parse.
-        SessionFormat::new(value("TimeZone"), value("DateStyle"), value("extra_float_digits"))
-            .unwrap_or_default()
-            .with_interval_style(value("IntervalStyle"))
+        self.parsed().format.clone()
     }
 
     /// The transaction is over: what was set for it is forgotten.
     pub(crate) fn end_local(&mut self) {
-        self.local.clear();
+        if !self.local.is_empty() {
+            self.local.clear();
+            self.parsed.clear();
+        }
     }
 
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.get(name).is_ok_and(|(_, value)| value == "on")
     }
 
+    pub(crate) fn application_name(&self) -> &str {
+        &self.parsed().application_name
+    }
+
+    pub(crate) fn reports_waits(&self) -> bool {
+        self.parsed().reports_waits
+    }
+
     pub(crate) fn statement_timeout(&self) -> Option<Duration> {
-        self.timeout("statement_timeout")
+        self.parsed().statement_timeout
     }
 
     pub(crate) fn lock_timeout(&self) -> Option<Duration> {
-        self.timeout("lock_timeout")
+        self.parsed().lock_timeout
     }
 
     pub(crate) fn idle_in_transaction_timeout(&self) -> Option<Duration> {
-        self.timeout("idle_in_transaction_session_timeout")
-    }
-
-    /// None stands for none.
-    fn timeout(&self, name: &str) -> Option<Duration> {
-        let millis = self.get(name).ok()?.1.parse().ok()?;
-        (millis > 0).then(|| Duration::from_millis(millis))
+        self.parsed().idle_in_transaction_timeout
     }
 
     /// How many bytes the operators of a query may hold.
     pub(crate) fn max_query_memory(&self) -> usize {
-        let size = self.get("meridian.max_query_memory").ok();
-        size.and_then(|(_, size)| size.parse().ok()).unwrap_or(usize::MAX)
+        self.parsed().max_query_memory
     }
 
     /// How many bytes a transaction may write.
     pub(crate) fn max_transaction_size(&self) -> usize {
-        let size = self.get("meridian.max_transaction_size").ok();
-        size.and_then(|(_, size)| size.parse().ok()).unwrap_or(usize::MAX)
+        self.parsed().max_transaction_size
     }
 
     /// How the session's transactions commit.
@@ -294,13 +313,11 @@ impl Settings {
 
     /// The same with its concurrency control and atomic commit.
     pub(crate) fn preset(&self) -> Protocol {
-        let name = self.get("meridian.commit_protocol").map_or("", |(_, name)| name);
-        Protocol::named(name).unwrap_or_default()
+        self.parsed().preset
     }
 
     pub(crate) fn read_staleness(&self) -> ReadStaleness {
-        let value = self.get("meridian.read_staleness").ok();
-        value.and_then(|(_, value)| ReadStaleness::parse(value)).unwrap_or(ReadStaleness::Strong)
+        self.parsed().read_staleness
     }
 
     /// The schemas in which unqualified names are looked for.
@@ -310,7 +327,10 @@ impl Settings {
 }
 
 fn find(name: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.name.eq_ignore_ascii_case(name))
+    let lower = |byte: u8| byte.to_ascii_lowercase();
+    let place =
+        SETTINGS.binary_search_by(|it| it.name.bytes().map(lower).cmp(name.bytes().map(lower)));
+    place.ok().map(|place| &SETTINGS[place])
 }
 
 /// The name of an application's own setting, such as `app.tenant`.
@@ -522,6 +542,23 @@ mod tests {
         let reports = settings.reset_all();
         assert!(reports.contains(&("TimeZone".to_owned(), "UTC".to_owned())), "{reports:?}");
         assert!(settings.statement_timeout().is_none());
+    }
+
+    #[test]
+    fn parsed_values_follow_every_change() {
+        let mut settings = Settings::new("me", CommitProtocol::default());
+        let steps: [(fn(&mut Settings), u64); 6] = [
+            (|_| {}, 0),
+            (|it| it.start_with("lock_timeout", "1").expect("taken"), 1),
+            (|it| drop(it.set("lock_timeout", "2")), 2),
+            (|it| drop(it.set_for("lock_timeout", "3", true)), 3),
+            (Settings::end_local, 2),
+            (|it| drop(it.reset_all()), 1),
+        ];
+        for (change, millis) in steps {
+            change(&mut settings);
+            assert_eq!(settings.lock_timeout().unwrap_or_default(), Duration::from_millis(millis));
+        }
     }
 
     #[test]

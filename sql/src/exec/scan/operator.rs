@@ -579,12 +579,22 @@ async fn read_snapshot(
     lock: Option<TxnLock>,
     uncertain: Option<&Arc<UncertainReads>>,
 ) -> std::result::Result<FragmentRead, ReadError> {
-    let lock = uncertain.map(|it| it.request(at, &fragment.ranges, lock)).or(lock);
-    fragment.access = lock.map_or(Access::At(ReadAt::Exact(at)), Access::Locked);
+    fragment.access = snapshot_access(at, &fragment.ranges, lock, uncertain);
     match (tablets.fragment(tablet, fragment).await, uncertain) {
         (Err(ReadError::Txn(error)), Some(uncertain)) => Err(uncertain.read_error(error).into()),
         (read, _) => read,
     }
+}
+
+/// How ranges are read at a given timestamp. `uncertain` records them.
+pub(super) fn snapshot_access(
+    at: Timestamp,
+    ranges: &[KeyRange],
+    lock: Option<TxnLock>,
+    uncertain: Option<&Arc<UncertainReads>>,
+) -> Access {
+    let lock = uncertain.map(|it| it.request(at, ranges, lock)).or(lock);
+    lock.map_or(Access::At(ReadAt::Exact(at)), Access::Locked)
 }
 
 /// What was read, with the transaction's own changes.
@@ -595,7 +605,7 @@ fn laid(own: Option<Own>, read: FragmentRead) -> std::result::Result<FragmentRea
 }
 
 /// The columns that the result of a scan depends on. An index entry counts as a whole.
-fn columns_read(Scan { table, projection, filters, .. }: &Scan) -> Columns {
+pub(super) fn columns_read(Scan { table, projection, filters, .. }: &Scan) -> Columns {
     let filters = filters.iter().filter(|_| !mutants::is("filter-column-not-locked"));
     let filtered = filters.flat_map(Expr::column_refs).map(|column| table.position(&column.name));
     let positions = projection.iter().copied().map(Some).chain(filtered);

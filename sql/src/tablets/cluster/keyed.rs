@@ -1,7 +1,7 @@
-//! Reads one key at another node.
+//! Reads one key.
 //!
 //! A fragment would open a stream, carry the table's definition, and come back with an Arrow schema.
-//! For one key, a call fetches the stored row, and the gateway runs the fragment over it.
+//! For one key, a call fetches the stored row, and the gateway decodes it.
 
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,7 +14,7 @@ use meridian_replication::net::ServiceError;
 use meridian_sql_types::SqlError;
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_txn::waits::Span;
-use meridian_txn::{Node, Row, TxnError};
+use meridian_txn::{Columns, LockMode, Node, Row, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::{HEADER, Opened, SERVICE, open_view};
@@ -24,8 +24,8 @@ use crate::tablets::{FragmentRead, ReadError};
 
 /// A larger row is read by a fragment, which sends only the columns that are needed.
 pub(super) const MOST_BYTES: usize = 16 << 10;
-/// The same limit for a row that is about to be rewritten, which needs all its columns.
-const MOST_BYTES_FOR_UPDATE: usize = 256 << 10;
+/// The same limit if all columns are needed, as for a row that is about to be rewritten.
+const MOST_BYTES_OF_WHOLE: usize = 256 << 10;
 
 const TIMED_OUT: &str = "its leader did not answer in time";
 
@@ -50,23 +50,25 @@ impl Request {
     /// The request for a fragment that reads one key.
     pub(super) fn of(tablet: TabletId, fragment: &Fragment) -> Option<Self> {
         let [key] = &fragment.ranges[..] else { return None };
-        let (planned, access) = ((fragment.table.id, fragment.table.version), fragment.access);
-        (key.is_point() && key.start.len() <= MOST_BYTES).then(|| Self {
-            tablet,
-            planned,
-            key: key.clone(),
-            access,
-            most_bytes: MOST_BYTES,
-        })
+        let planned = (fragment.table.id, fragment.table.version);
+        (key.is_point() && key.start.len() <= MOST_BYTES)
+            .then(|| Self::new(tablet, planned, key.clone(), fragment.access))
     }
 
-    pub(super) fn for_update(
+    pub(super) fn new(
         tablet: TabletId,
         planned: (u64, u64),
         key: KeyRange,
         access: Access,
     ) -> Self {
-        Self { tablet, planned, key, access, most_bytes: MOST_BYTES_FOR_UPDATE }
+        Self { tablet, planned, key, access, most_bytes: MOST_BYTES }
+    }
+
+    /// The same request, which fetches a larger row if `mode` reads all its columns.
+    pub(super) fn locking(self, mode: LockMode) -> Self {
+        let most_bytes =
+            if mode.reads() == Columns::ALL { MOST_BYTES_OF_WHOLE } else { MOST_BYTES };
+        Self { most_bytes, ..self }
     }
 
     /// Reads the row at the tablet's leader. The read has no batches.
@@ -77,8 +79,8 @@ impl Request {
         let (request, trips) = (&self, &AtomicU32::default());
         let attempt = |leader| async move {
             let (opened, row) = if leader == node.id() {
-                let answer =
-                    node.uncertainty().timeout(HEADER, Box::pin(request.answer(node))).await;
+                let answer = Box::pin(request.answer(node, usize::MAX));
+                let answer = node.uncertainty().timeout(HEADER, answer).await;
                 answer.map_err(|_| request.lost(TIMED_OUT))??
             } else {
                 trips.fetch_add(1, Ordering::Relaxed);
@@ -105,14 +107,14 @@ impl Request {
         answer
     }
 
-    async fn answer(&self, node: &Node) -> Answer {
-        let Self { tablet, planned, key, access, most_bytes } = self;
+    async fn answer(&self, node: &Node, most_bytes: usize) -> Answer {
+        let Self { tablet, planned, key, access, .. } = self;
         let (opened, view) =
             open_view(node, *tablet, *planned, *access, std::slice::from_ref(key)).await?;
         let row = view.snapshot.get(&key.start, view.at)?.and_then(|version| {
             Some(Row { key: key.start.clone(), ts: version.ts, value: version.value? })
         });
-        let is_small = row.as_ref().is_none_or(|row| row.value.len() <= *most_bytes);
+        let is_small = row.as_ref().is_none_or(|row| row.value.len() <= most_bytes);
         Ok((opened, is_small.then_some(Fetched(row))))
     }
 }
@@ -137,7 +139,7 @@ pub(super) fn serve(
         let node = node.upgrade().ok_or_else(|| ServiceError::new("the node is stopping"))?;
         node.observe(stamp);
         let tracker = node.track_request(from);
-        let answer = tracker.track(request.answer(&node)).await;
+        let answer = tracker.track(request.answer(&node, request.most_bytes)).await;
         encode(&(answer, tracker.served(), node.stamp())).map_err(ServiceError::new)
     })
 }

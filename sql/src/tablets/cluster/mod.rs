@@ -530,6 +530,21 @@ impl Tablets for ClusterTablets {
         self.read_nearest(tablet, fragment)
     }
 
+    async fn row(
+        &self,
+        tablet: TabletId,
+        planned: (u64, u64),
+        key: &KeyRange,
+        access: Access,
+    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
+        if key.start.len() > keyed::MOST_BYTES {
+            return Ok(None);
+        }
+        let request = keyed::Request::new(tablet, planned, key.clone(), access);
+        let (read, row) = request.at_leader(&self.node).await?;
+        Ok(row.map(|row| (read.at, row.0)))
+    }
+
     async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError> {
         self.node.safe_time_near(tablets).await
     }
@@ -741,6 +756,10 @@ impl FragmentService {
 }
 
 impl Service for FragmentService {
+    fn runs_sql(&self) -> bool {
+        true
+    }
+
     fn call<'s: 'f, 'f>(
         &'s self,
         from: NodeId,

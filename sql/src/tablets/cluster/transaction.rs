@@ -7,8 +7,8 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, Columns, CommitPath, CommitReport,
-    LockMode, Mode, OwnWrites, Row, RowLock, Savepoint, TxnError, Visits, Wait,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, LockMode,
+    Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::{ClusterTablets, keyed};
@@ -232,24 +232,25 @@ impl Transaction for ClusterTransaction {
         self.read_locked(tablet, fragment, mode, wait)
     }
 
-    async fn row_for_update(
+    async fn row_locked(
         &self,
         tablet: TabletId,
         planned: (u64, u64),
         key: &KeyRange,
-        mode: RowLock,
+        mode: LockMode,
         wait: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
         if key.start.len() > keyed::MOST_BYTES {
             return Ok(None);
         }
         let read = |access| {
-            keyed::Request::for_update(tablet, planned, key.clone(), access)
+            keyed::Request::new(tablet, planned, key.clone(), access)
+                .locking(mode)
                 .at_leader(&self.tablets.node)
         };
-        let noted = self.inner.read_ranges_in(LockMode::new(Some(mode), Columns::ALL));
+        let noted = self.inner.read_ranges_in(mode);
         let (read, row) =
-            self.under_lock(tablet, std::slice::from_ref(key), mode.into(), wait, read).await?;
+            self.under_lock(tablet, std::slice::from_ref(key), mode, wait, read).await?;
         if let Some(noted) = noted {
             noted.add([key.clone()]);
         }

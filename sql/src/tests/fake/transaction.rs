@@ -9,9 +9,9 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitReport, Mode, ReadAt, ReadSet,
-    Row, RowLock, SYSTEM_TABLET, Savepoint, TabletDescriptor, TxnError, Visits, Wait, WriteBuffer,
-    WriteRequest, row_of,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitReport, LockMode, Mode,
+    ReadAt, ReadSet, Row, SYSTEM_TABLET, Savepoint, TabletDescriptor, TxnError, Visits, Wait,
+    WriteBuffer, WriteRequest, row_of,
 };
 
 use super::FakeTablets;
@@ -119,12 +119,12 @@ impl Transaction for FakeTransaction {
         self.tablets.read(tablet, fragment)
     }
 
-    async fn row_for_update(
+    async fn row_locked(
         &self,
         tablet: TabletId,
         (table, version): (u64, u64),
         key: &KeyRange,
-        _: RowLock,
+        _: LockMode,
         _: Wait,
     ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
         let state = self.tablets.lock();

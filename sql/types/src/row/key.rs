@@ -242,7 +242,7 @@ impl RowCodec {
         let mut reader = KeyReader::new(key);
         reader.table().map_err(|error| corrupted(&error))?;
         for (kind, order) in self.root_key.iter() {
-            reader.value(*kind, *order).map_err(|error| corrupted(&error))?;
+            reader.skip(*kind, *order).map_err(|error| corrupted(&error))?;
         }
         let directory = reader.consumed();
         let table = reader.table().map_err(|error| corrupted(&error))?;

@@ -61,16 +61,48 @@ impl RowCodec {
     /// # Errors
     /// `XX001` for bytes that are no row of this table.
     pub fn decode_scalars(&self, key: &[u8], value: &[u8]) -> Result<Vec<ScalarValue>, SqlError> {
-        let (mut row, key) = (vec![ScalarValue::Null; self.fields.len()], self.decode_key(key)?);
-        if key.len() < self.schema.key.len() {
-            return Err(SqlError::corrupted("a stored row's key is incomplete"));
-        }
-        for (column, value) in self.schema.key.iter().zip(key) {
-            row[column.position] = value;
+        self.decode_wanted(key, value, |_| true)
+    }
+
+    /// Decodes some columns of one row, each of which is named once.
+    ///
+    /// # Errors
+    /// As [`Self::decode_scalars`].
+    pub fn decode_projection(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        projection: &[usize],
+    ) -> Result<Vec<ScalarValue>, SqlError> {
+        let mut is_wanted = vec![false; self.fields.len()];
+        projection.iter().for_each(|position| is_wanted[*position] = true);
+        let mut row = self.decode_wanted(key, value, |position| is_wanted[position])?;
+        Ok(projection
+            .iter()
+            .map(|at| std::mem::replace(&mut row[*at], ScalarValue::Null))
+            .collect())
+    }
+
+    /// A row in the table's order, whose other columns may be left NULL.
+    fn decode_wanted(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Result<Vec<ScalarValue>, SqlError> {
+        let mut row: Vec<_> = self.fields.iter().map(|_| ScalarValue::Null).collect();
+        if self.schema.key.iter().any(|column| is_wanted(column.position)) {
+            let key = self.decode_key(key)?;
+            if key.len() < self.schema.key.len() {
+                return Err(SqlError::corrupted("a stored row's key is incomplete"));
+            }
+            for (column, value) in self.schema.key.iter().zip(key) {
+                row[column.position] = value;
+            }
         }
         let mut reader = Reader::new(value)?;
         let mut next = reader.column()?;
-        for &position in self.stored.iter() {
+        for &position in self.stored.iter().filter(|position| is_wanted(**position)) {
             let column = &self.schema.columns[position];
             while next.is_some_and(|(id, _)| id < column.id) {
                 next = reader.column()?;
@@ -137,7 +169,13 @@ fn from_stored(stored: Stored<'_>, pg_type: PgType) -> Result<ScalarValue, SqlEr
     Ok(match (stored, pg_type) {
         (Stored::Bool(value), PgType::Bool) => value.into(),
         (Stored::Int(value), PgType::Int4) => i32::try_from(value).map_err(|_| malformed())?.into(),
+        (Stored::Int(value), PgType::Int2) => i16::try_from(value).map_err(|_| malformed())?.into(),
         (Stored::Int(value), PgType::Int8) => value.into(),
+        (Stored::Fixed4(bytes), PgType::Float4) => f32::from_le_bytes(bytes).into(),
+        (Stored::Fixed8(bytes), PgType::Float8) => f64::from_le_bytes(bytes).into(),
+        (Stored::Fixed8(bytes), PgType::Timestamp) => {
+            ScalarValue::TimestampMicrosecond(Some(i64::from_le_bytes(bytes)), None)
+        }
         (Stored::Int(digits), PgType::Numeric { precision, scale }) => {
             ScalarValue::Decimal128(Some(digits.into()), precision, scale)
         }
