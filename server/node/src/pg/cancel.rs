@@ -25,10 +25,15 @@ impl Cancel {
         self.requested.store(false, Ordering::Release);
     }
 
+    /// Whether a request has come since [`Cancel::arm`] or the last call.
+    pub fn take_request(&self) -> bool {
+        self.requested.swap(false, Ordering::AcqRel)
+    }
+
     /// Completes at the next request since [`Cancel::arm`].
     pub async fn requested(&self) {
         // A wake-up may be left over from before `arm`; the flag decides.
-        while !self.requested.swap(false, Ordering::AcqRel) {
+        while !self.take_request() {
             self.wake.notified().await;
         }
     }

@@ -1,6 +1,9 @@
 //! A connection's input and output buffers, and the events that interrupt a wait.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -8,6 +11,7 @@ use meridian_sql::{SqlError, SqlState};
 use meridian_truetime::{Env, EnvironmentExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 
 use super::cancel::Cancel;
 use super::error::{End, Severity, Violation, encode_error};
@@ -88,13 +92,16 @@ where
                 self.input = BytesMut::new();
             }
             self.input.reserve(READ_AT_ONCE);
+            if *self.shutdown.borrow() {
+                return Err(going_down());
+            }
             tokio::select! {
                 biased;
-                () = shut_down(&mut self.shutdown) => return Err(going_down()),
                 read = self.reader.read_buf(&mut self.input) => match read {
                     Ok(1..) => {}
                     Ok(0) | Err(_) => return Err(End::Gone),
                 },
+                () = shut_down(&mut self.shutdown) => return Err(going_down()),
             }
         }
     }
@@ -107,12 +114,21 @@ where
         work: impl Future<Output = T>,
     ) -> Result<T, Interrupt> {
         let Self { reader, input, shutdown, .. } = self;
+        // Work that is always ready can be interrupted too, but it need not register for a wake-up.
+        if *shutdown.borrow() {
+            return Err(Interrupt::End(going_down()));
+        }
+        let mut work = pin!(work);
+        let work = poll_fn(|context| match cancel.take_request() {
+            true => Poll::Ready(Err(Interrupt::Canceled)),
+            false => work.as_mut().poll(context).map(Ok),
+        });
         tokio::select! {
-            // In this order, so that work which is always ready can be interrupted too.
             biased;
+            result = work => result,
             () = cancel.requested() => Err(Interrupt::Canceled),
-            () = shut_down(shutdown) => Err(Interrupt::End(going_down())),
-            result = work => Ok(result),
+            // The work may have used up the task's budget.
+            () = unconstrained(shut_down(shutdown)) => Err(Interrupt::End(going_down())),
             () = vanished(reader, input) => Err(Interrupt::End(End::Gone)),
         }
     }
