@@ -10,7 +10,8 @@
 //! - A node's task does not take the last free worker while the others are stuck in long polls.
 //!
 //! Tasks that begin long polls within 10 ms of each other can still occupy all workers of their runtime.
-//! Sessions have their own for that reason: they then delay other sessions, but not heartbeats.
+//! Sessions have their own for that reason: they then delay other sessions, but not heartbeats. The second
+//! rule does not cover tasks that a library starts, so long work under openraft must use [`blocking`].
 
 use std::cell::{Cell, OnceCell};
 use std::io;

@@ -17,35 +17,47 @@ use super::commit_notice::BUSY;
 
 const SLOT: Duration = BUSY;
 
-/// A peer passes another in the ranking only if it is faster by this much, so that equal peers keep
-/// their roles.
-const MARGIN: Duration = Duration::from_micros(500);
+/// A peer passes another in the ranking only if it is faster by more than its own times vary, so that
+/// equal peers keep their roles. This much is always enough.
+const MAX_MARGIN: Duration = Duration::from_micros(500);
 
 /// How long a node's peers take to acknowledge an append. All its groups share one ranking, so that they
 /// spare the same peers.
 #[derive(Debug, Default)]
 pub(super) struct Ranking {
-    /// Each peer's moving average, the fastest first.
-    peers: Vec<(NodeId, Duration)>,
+    /// The fastest first.
+    peers: Vec<Peer>,
+}
+
+/// The moving averages of a peer's times, and of their distance from that average.
+#[derive(Clone, Copy, Debug)]
+struct Peer {
+    id: NodeId,
+    time: Duration,
+    deviation: Duration,
 }
 
 impl Ranking {
-    pub(super) fn record(&mut self, peer: NodeId, time: Duration) {
-        match self.peers.iter_mut().find(|(known, _)| *known == peer) {
-            Some((_, average)) => *average = (*average * 15 + time) / 16,
-            None => self.peers.push((peer, time)),
+    pub(super) fn record(&mut self, id: NodeId, time: Duration) {
+        match self.peers.iter_mut().find(|peer| peer.id == id) {
+            Some(peer) => {
+                peer.deviation = (peer.deviation * 15 + time.abs_diff(peer.time)) / 16;
+                peer.time = (peer.time * 15 + time) / 16;
+            }
+            None => self.peers.push(Peer { id, time, deviation: Duration::ZERO }),
         }
     }
 
     /// Updates the order, and returns it.
     pub(super) fn update(&mut self) -> Vec<NodeId> {
         for place in 1..self.peers.len() {
-            let time = self.peers[place].1;
-            if let Some(slower) = self.peers[..place].iter().position(|it| it.1 > time + MARGIN) {
+            let Peer { time, deviation, .. } = self.peers[place];
+            let limit = time + deviation.min(MAX_MARGIN);
+            if let Some(slower) = self.peers[..place].iter().position(|it| it.time > limit) {
                 self.peers[slower..=place].rotate_right(1);
             }
         }
-        self.peers.iter().map(|(peer, _)| *peer).collect()
+        self.peers.iter().map(|peer| peer.id).collect()
     }
 }
 
@@ -105,12 +117,17 @@ mod tests {
     #[test]
     fn only_a_clearly_faster_peer_moves_up() {
         let mut ranking = Ranking::default();
-        for (peer, micros) in [(2, 1_400), (3, 60_000), (4, 1_000), (5, 30_000)] {
-            ranking.record(NodeId::new(peer), Duration::from_micros(micros));
-        }
-        assert_eq!(ranking.update(), nodes([2, 4, 5, 3]));
-        ranking.record(NodeId::new(2), Duration::from_millis(20));
-        assert_eq!(ranking.update(), nodes([4, 2, 5, 3]));
+        let mut rank = |times: [[u64; 2]; 3]| {
+            for round in 0..200 {
+                for (peer, micros) in nodes([2, 3, 4]).into_iter().zip(times) {
+                    ranking.record(peer, Duration::from_micros(micros[round % 2]));
+                }
+            }
+            ranking.update()
+        };
+        assert_eq!(rank([[1_000, 1_800], [60_000; 2], [800, 1_600]]), nodes([2, 4, 3]));
+        assert_eq!(rank([[1_400; 2], [60_000; 2], [1_300; 2]]), nodes([4, 2, 3]));
+        assert_eq!(rank([[500, 9_500], [60_000; 2], [6_000; 2]]), nodes([2, 4, 3]));
     }
 
     #[test]

@@ -25,14 +25,14 @@ fn a_spare_gets_fewer_messages_and_takes_over_when_the_other_follower_stops() {
         cluster.create_tablet(1).await;
         write(&cluster, 0..1_000).await;
         let sent = write(&cluster, 1_000..1_500).await;
-        let (fast, spare) = if sent[0] > sent[1] { (0, 1) } else { (1, 0) };
-        assert!(sent[fast] >= 500 && sent[spare] < 250, "{sent:?}");
+        // Node 2 is nearer by 0.14 ms.
+        assert!(sent[0] >= 500 && sent[1] < 250, "{sent:?}");
 
-        cluster.crash(fast as u64 + 2, 1).await;
+        cluster.crash(2, 1).await;
         write(&cluster, 1_500..1_700).await;
         let (took, _) = cluster.time(write(&cluster, 1_700..1_800)).await;
         // In virtual time. A spare would need a slot of 10 ms for each.
         assert!(took < Duration::from_millis(500), "{took:?}");
-        assert_eq!(value(&cluster.node(spare as u64 + 2), 1_799).await, Ok(Some("x".into())));
+        assert_eq!(value(&cluster.node(3), 1_799).await, Ok(Some("x".into())));
     });
 }
