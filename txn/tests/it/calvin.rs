@@ -57,6 +57,21 @@ fn what_is_acknowledged_is_seen_everywhere() {
 }
 
 #[test]
+fn a_range_is_measured_after_a_query_could_not_divide_it() {
+    run_setup(setup("metro-3"), |cluster| async move {
+        cluster.create_tablet(1).await;
+        let (node, range) = (cluster.node(1), KeyRange::new(key(0), Some(key(100))));
+        for number in 0..40 {
+            put(&node, number, &"x".repeat(100_000)).await.expect("committed");
+        }
+        let points = || cluster.snapshot(1).split_points(&range, 2, 1 << 20).len();
+        assert_eq!(points(), 0);
+        node.env().sleep(Duration::from_secs(5)).await;
+        assert_eq!(points(), 1);
+    });
+}
+
+#[test]
 fn what_was_read_must_be_so_still() {
     run_setup(setup("metro-3"), |cluster| async move {
         cluster.create_tablet(1).await;

@@ -290,6 +290,10 @@ impl Cluster {
         descriptor
     }
 
+    pub fn snapshot(&self, number: u64) -> meridian_storage::DataSnapshot {
+        self.lock()[&number].storage.data.snapshot().expect("readable")
+    }
+
     /// How many versions a node has of the keys of a range.
     pub fn versions(&self, number: u64, range: &KeyRange) -> usize {
         let view = self.lock()[&number].storage.data.snapshot().expect("readable");
