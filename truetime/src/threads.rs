@@ -15,7 +15,8 @@
 
 use std::cell::{Cell, OnceCell};
 use std::io;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
@@ -33,42 +34,46 @@ thread_local! {
     /// Set on the threads of a [`runtime`].
     static WORKERS: OnceCell<Arc<Workers>> = const { OnceCell::new() };
     static RUNTIME: OnceCell<Handle> = const { OnceCell::new() };
-    /// Whether this thread counts in [`Workers::polling`].
-    static IS_POLLING: Cell<bool> = const { Cell::new(false) };
+    /// The element of [`Workers::polls`] that this thread holds.
+    static SLOT: Cell<Option<usize>> = const { Cell::new(None) };
 }
+
+/// The value of a slot that no poll holds.
+const FREE: u64 = u64::MAX;
 
 #[derive(Debug)]
 struct Workers {
-    count: usize,
-    /// How many of them are polling a node's task.
-    polling: AtomicUsize,
-    /// Since when at most one has been free, in nanoseconds after `start`.
-    crowded_since: AtomicU64,
+    /// A slot for each worker: when a running poll of a node's task began, in nanoseconds after `start`.
+    polls: Vec<AtomicU64>,
     start: Instant,
     /// Dropping this releases the thread that waits in [`Workers::hand_over`].
     waiter: Mutex<Option<mpsc::Sender<()>>>,
 }
 
 impl Workers {
-    /// Counts this thread as polling. Returns whether it is the last worker, and the others are stuck.
-    fn begin_poll(&self) -> bool {
-        IS_POLLING.set(true);
-        let (others, now) =
-            (self.polling.fetch_add(1, Ordering::Relaxed), || nanos(self.start.elapsed()));
-        if others + 2 == self.count {
-            self.crowded_since.store(now(), Ordering::Relaxed);
-        }
-        others + 1 >= self.count
-            && now() > self.crowded_since.load(Ordering::Relaxed) + nanos(STUCK)
+    #[expect(clippy::disallowed_methods, reason = "only real threads get stuck")]
+    fn new(count: usize) -> Self {
+        let polls = (0..count).map(|_| AtomicU64::new(FREE)).collect();
+        Self { polls, start: Instant::now(), waiter: Mutex::default() }
+    }
+
+    fn now(&self) -> u64 {
+        nanos(self.start.elapsed())
+    }
+
+    /// Counts this thread as polling. Returns whether the polls of all other workers are stuck.
+    fn begin_poll(&self, now: u64) -> bool {
+        let own = self.polls.iter().position(|slot| {
+            slot.load(Relaxed) == FREE && slot.compare_exchange(FREE, now, Relaxed, Relaxed).is_ok()
+        });
+        SLOT.set(own);
+        let is_stuck = |slot: &AtomicU64| now.saturating_sub(slot.load(Relaxed)) > nanos(STUCK);
+        self.polls.iter().enumerate().all(|(index, slot)| Some(index) == own || is_stuck(slot))
     }
 
     /// Returns whether this thread was counted as polling.
     fn end_poll(&self) -> bool {
-        let was_polling = IS_POLLING.replace(false);
-        if was_polling {
-            self.polling.fetch_sub(1, Ordering::Relaxed);
-        }
-        was_polling
+        SLOT.take().inspect(|own| self.polls[*own].store(FREE, Relaxed)).is_some()
     }
 
     /// Gives this worker to another thread, and returns when that has started. The poll that follows must
@@ -108,11 +113,8 @@ pub fn runtime(name: &str, stack_size: usize) -> io::Result<Runtime> {
     runtime_of(cores.max(2), name, stack_size)
 }
 
-#[expect(clippy::disallowed_methods, reason = "only real threads get stuck")]
 fn runtime_of(count: usize, name: &str, stack_size: usize) -> io::Result<Runtime> {
-    let (polling, crowded_since, waiter) = Default::default();
-    let workers =
-        Arc::new(Workers { count, polling, crowded_since, start: Instant::now(), waiter });
+    let workers = Arc::new(Workers::new(count));
     Builder::new_multi_thread()
         .worker_threads(count)
         .thread_name(name)
@@ -145,7 +147,7 @@ fn run_blocking(work: &mut dyn FnMut()) {
         });
         // The thread takes its worker back if no other has started meanwhile.
         if was_polling {
-            workers.begin_poll();
+            workers.begin_poll(workers.now());
         }
     });
 }
@@ -154,7 +156,7 @@ fn run_blocking(work: &mut dyn FnMut()) {
 pub(crate) fn guarded<T>(poll: impl FnOnce() -> T) -> T {
     WORKERS.with(|workers| {
         let _polling = workers.get().map(|workers| {
-            if workers.begin_poll() {
+            if workers.begin_poll(workers.now()) {
                 workers.hand_over();
             }
             Polling(workers)
@@ -207,6 +209,19 @@ mod tests {
             }
             all.wait();
         });
+    }
+
+    #[test]
+    fn short_polls_that_always_overlap_are_not_stuck() {
+        let (workers, mut other) = (Workers::new(2), None);
+        // This thread plays both workers, which take turns to begin a poll of 2 ms.
+        for millis in 0..100 {
+            workers.end_poll();
+            assert!(!workers.begin_poll(millis * 1_000_000), "at {millis} ms");
+            other = SLOT.replace(other);
+        }
+        workers.end_poll();
+        assert!(workers.begin_poll(110_000_000));
     }
 
     #[test]
