@@ -7,7 +7,8 @@
 //!
 //! - Code that waits for a disk, or is known to compute for long, runs in [`blocking`]. Another thread
 //!   takes over the worker meanwhile.
-//! - A node's task does not take the last free worker while the others are stuck in long polls.
+//! - A node's task does not take the last free worker while the others are stuck in long polls. Up to six
+//!   polls run on extra threads for that reason.
 //!
 //! Tasks that begin long polls within 10 ms of each other can still occupy all workers of their runtime.
 //! Sessions have their own for that reason: they then delay other sessions, but not heartbeats. The second
@@ -21,6 +22,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Semaphore;
 
 use crate::timestamp::nanos;
 
@@ -29,6 +31,10 @@ const STUCK: Duration = Duration::from_millis(10);
 
 /// A thread waits at most this long for another to take over its worker.
 const HANDOVER: Duration = Duration::from_secs(1);
+
+/// The most polls that run on extra threads. On an overloaded machine, a worker that only waits for a core
+/// looks stuck, and each extra thread makes that worse.
+const MAX_EXTRA: usize = 6;
 
 thread_local! {
     /// Set on the threads of a [`runtime`].
@@ -46,6 +52,8 @@ struct Workers {
     /// A slot for each worker: when a running poll of a node's task began, in nanoseconds after `start`.
     polls: Vec<AtomicU64>,
     start: Instant,
+    /// A permit for each poll that may run on an extra thread.
+    extra: Semaphore,
     /// Dropping this releases the thread that waits in [`Workers::hand_over`].
     waiter: Mutex<Option<mpsc::Sender<()>>>,
 }
@@ -54,7 +62,12 @@ impl Workers {
     #[expect(clippy::disallowed_methods, reason = "only real threads get stuck")]
     fn new(count: usize) -> Self {
         let polls = (0..count).map(|_| AtomicU64::new(FREE)).collect();
-        Self { polls, start: Instant::now(), waiter: Mutex::default() }
+        Self {
+            polls,
+            start: Instant::now(),
+            extra: Semaphore::new(MAX_EXTRA),
+            waiter: Mutex::default(),
+        }
     }
 
     fn now(&self) -> u64 {
@@ -156,10 +169,12 @@ fn run_blocking(work: &mut dyn FnMut()) {
 pub(crate) fn guarded<T>(poll: impl FnOnce() -> T) -> T {
     WORKERS.with(|workers| {
         let _polling = workers.get().map(|workers| {
-            if workers.begin_poll(workers.now()) {
+            let is_last = workers.begin_poll(workers.now());
+            let permit = is_last.then(|| workers.extra.try_acquire().ok()).flatten();
+            if permit.is_some() {
                 workers.hand_over();
             }
-            Polling(workers)
+            (Polling(workers), permit)
         });
         poll()
     })
