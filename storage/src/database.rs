@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use redb::{Database, DatabaseError};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::health::Health;
 use crate::pages::PagedFile;
@@ -34,7 +34,16 @@ pub(crate) fn open_file(
     cache: usize,
     health: &Health,
 ) -> Result<OpenFile, StorageError> {
-    let pages = PagedFile::open(name, disk.open(name)?, health.clone())?;
+    open_database(disk.open(name)?, name, cache, health)
+}
+
+pub(crate) fn open_database(
+    file: Box<dyn DiskFile>,
+    name: &str,
+    cache: usize,
+    health: &Health,
+) -> Result<OpenFile, StorageError> {
+    let pages = PagedFile::open(name, file, health.clone())?;
     let database = catching_panics(name, || {
         let database = Database::builder().set_cache_size(cache).create_with_backend(pages.clone());
         database.map_err(|error| match error {

@@ -1,12 +1,14 @@
 //! A group of changes that is applied as one.
 
+use std::ops::Range;
+
 use meridian_truetime::Timestamp;
 use redb::WriteTransaction;
 
 use super::estimate::{Sizes, weight};
 use super::insertion::{Rows, insert_all};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
-use super::rowkey::{append, encode_into, split};
+use super::rowkey::{append, split};
 use super::scan::bounds;
 use super::{RECORDS, ROWS};
 use crate::compaction::count_removed;
@@ -17,16 +19,39 @@ use crate::range::KeyRange;
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     changes: Vec<Change>,
+    /// The positions and values of all versions, so that a version needs no allocation of its own.
+    buffer: Vec<u8>,
     failure: Option<StorageError>,
 }
 
 #[derive(Clone, Debug)]
 enum Change {
-    Put { key: Vec<u8>, ts: Timestamp, value: Option<Vec<u8>> },
+    Put(Version),
     PutRecord { name: Vec<u8>, value: Vec<u8> },
     DeleteRecord { name: Vec<u8> },
     ClearRange(KeyRange),
     CollectGarbage { range: KeyRange, horizon: Timestamp },
+}
+
+/// Where a version is in the buffer of its batch.
+#[derive(Clone, Debug)]
+struct Version {
+    position: Range<usize>,
+    /// The value follows the position. `None` for a tombstone.
+    value_end: Option<usize>,
+}
+
+impl Version {
+    /// Its [position](super::rowkey) and its value.
+    fn read<'b>(&self, buffer: &'b [u8]) -> (&'b [u8], Option<&'b [u8]>) {
+        (&buffer[self.position.clone()], self.value_end.map(|end| &buffer[self.position.end..end]))
+    }
+}
+
+impl Change {
+    fn version(&self) -> Option<&Version> {
+        if let Self::Put(version) = self { Some(version) } else { None }
+    }
 }
 
 impl WriteBatch {
@@ -50,7 +75,24 @@ impl WriteBatch {
 
     /// Adds a version of a row; `None` is a tombstone. A version of the same timestamp is replaced.
     pub fn put(&mut self, key: impl Into<Vec<u8>>, ts: Timestamp, value: Option<Vec<u8>>) {
-        self.changes.push(Change::Put { key: key.into(), ts, value });
+        self.put_slice(&key.into(), ts, value.as_deref());
+    }
+
+    /// As [`Self::put`], for a borrowed key and value.
+    pub fn put_slice(&mut self, key: &[u8], ts: Timestamp, value: Option<&[u8]>) {
+        let start = self.buffer.len();
+        append(&mut self.buffer, key, ts);
+        let position = start..self.buffer.len();
+        self.buffer.extend_from_slice(value.unwrap_or_default());
+        self.changes
+            .push(Change::Put(Version { position, value_end: value.map(|_| self.buffer.len()) }));
+    }
+
+    /// Makes room for so many more versions, whose keys and values have `bytes` together.
+    pub fn reserve(&mut self, versions: usize, bytes: usize) {
+        // The records of a log entry follow its versions.
+        self.changes.reserve(versions + 4);
+        self.buffer.reserve(bytes + versions * size_of::<Timestamp>());
     }
 
     /// Stores a record in place of what was there.
@@ -86,10 +128,7 @@ impl WriteBatch {
 
     /// The keys and timestamps of the versions that it adds.
     pub(super) fn versions(&self) -> impl Iterator<Item = (&[u8], Timestamp)> {
-        self.changes.iter().filter_map(|change| match change {
-            Change::Put { key, ts, .. } => Some((key.as_slice(), *ts)),
-            _ => None,
-        })
+        self.changes.iter().filter_map(Change::version).map(|it| split(it.read(&self.buffer).0))
     }
 
     /// The smallest range that contains all keys that it writes.
@@ -102,7 +141,11 @@ impl WriteBatch {
     pub(super) fn count_in(&self, sizes: &Sizes) -> Vec<KeyRange> {
         let mut removed = Vec::new();
         sizes.add(self.changes.iter().filter_map(|change| match change {
-            Change::Put { key, value, .. } => Some((key.as_slice(), weight(key, value.as_deref()))),
+            Change::Put(version) => {
+                let (position, value) = version.read(&self.buffer);
+                let (key, _) = split(position);
+                Some((key, weight(key, value)))
+            }
             Change::ClearRange(range) | Change::CollectGarbage { range, .. } => {
                 removed.push(range.clone());
                 None
@@ -115,12 +158,12 @@ impl WriteBatch {
     /// About how much memory the batch would take in a memtable.
     pub(super) fn bytes(&self) -> usize {
         let size = |change: &Change| match change {
-            Change::Put { key, value, .. } => key.len() + value.as_ref().map_or(0, Vec::len),
             Change::PutRecord { name, value } => name.len() + value.len(),
             Change::DeleteRecord { name } => name.len(),
-            Change::ClearRange(_) | Change::CollectGarbage { .. } => 0,
+            Change::Put(_) | Change::ClearRange(_) | Change::CollectGarbage { .. } => 0,
         };
-        self.changes.iter().map(|change| size(change) + ENTRY_OVERHEAD).sum()
+        self.buffer.len()
+            + self.changes.iter().map(|change| size(change) + ENTRY_OVERHEAD).sum::<usize>()
     }
 
     /// Whether it removes versions from a range, which a memtable cannot represent.
@@ -132,12 +175,11 @@ impl WriteBatch {
 
     /// Applies a batch that [removes no range](Self::removes_range).
     pub(super) fn add_to(&self, memtable: &mut Memtable) {
-        let mut buffer = Vec::new();
         for change in &self.changes {
             match change {
-                Change::Put { key, ts, value } => {
-                    encode_into(&mut buffer, key, *ts);
-                    memtable.put_row(&buffer, value.as_deref());
+                Change::Put(version) => {
+                    let (position, value) = version.read(&self.buffer);
+                    memtable.put_row(position, value);
                 }
                 Change::PutRecord { name, value } => memtable.put_record(name, Some(value)),
                 Change::DeleteRecord { name } => memtable.put_record(name, None),
@@ -151,10 +193,12 @@ impl WriteBatch {
     pub(super) fn apply(self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let mut rows = transaction.open_table(ROWS)?;
         let (mut records, mut removed) = (None, 0);
-        let is_put = |change: &Change| matches!(change, Change::Put { .. });
-        for run in self.changes.chunk_by(|one, next| is_put(one) && is_put(next)) {
+        for run in self.changes.chunk_by(|one, next| one.version().and(next.version()).is_some()) {
             match &run[0] {
-                Change::Put { .. } => insert_run(&mut rows, run)?,
+                Change::Put(_) => {
+                    let versions = run.iter().filter_map(Change::version);
+                    insert_all(&mut rows, versions.map(|it| it.read(&self.buffer)))?;
+                }
                 Change::ClearRange(range) => removed += retain(&mut rows, range, |_, _, _| false)?,
                 Change::CollectGarbage { range, horizon } => {
                     removed += collect_garbage(&mut rows, range, *horizon)?;
@@ -175,19 +219,6 @@ impl WriteBatch {
         }
         Ok(())
     }
-}
-
-/// Inserts the versions of consecutive puts. Their positions share one buffer.
-fn insert_run(rows: &mut Rows<'_>, run: &[Change]) -> Result<(), redb::Error> {
-    let (mut positions, mut versions) = (Vec::new(), Vec::with_capacity(run.len()));
-    for change in run {
-        if let Change::Put { key, ts, value } = change {
-            let start = positions.len();
-            append(&mut positions, key, *ts);
-            versions.push((start..positions.len(), value.as_deref()));
-        }
-    }
-    insert_all(rows, versions.into_iter().map(|(position, value)| (&positions[position], value)))
 }
 
 /// Most batches touch few tables; opening one costs a look-up.

@@ -15,14 +15,8 @@ pub(super) struct RowKey;
 /// The place of the version of `key` at `ts`.
 pub(super) fn encode(key: &[u8], ts: Timestamp) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.len() + STAMP);
-    encode_into(&mut bytes, key, ts);
+    append(&mut bytes, key, ts);
     bytes
-}
-
-/// [`encode`] into a buffer that is used again and again.
-pub(super) fn encode_into(bytes: &mut Vec<u8>, key: &[u8], ts: Timestamp) {
-    bytes.clear();
-    append(bytes, key, ts);
 }
 
 /// [`encode`] behind what a buffer holds.

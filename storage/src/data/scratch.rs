@@ -4,13 +4,14 @@
 //! it is dropped, or else when the storage is opened again.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::estimate::Sizes;
 use super::file::DataFile;
 use super::{DataSnapshot, WriteBatch, create_tables};
-use crate::database::open_file;
-use crate::disk::Disk;
+use crate::database::open_database;
+use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::health::Health;
 use crate::pages::PagedFile;
@@ -22,6 +23,33 @@ const CACHE: usize = 8 << 20;
 
 fn name(slot: usize) -> String {
     format!("scratch.{slot}")
+}
+
+/// A file whose syncs do nothing. redb reuses pages only after a durable commit, but a scratch file
+/// need not reach the disk. The checksums of its pages reveal a write that the system has lost.
+#[derive(Debug)]
+struct Unsynced(Box<dyn DiskFile>);
+
+impl DiskFile for Unsynced {
+    fn length(&self) -> io::Result<u64> {
+        self.0.length()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write(offset, data)
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.0.set_length(length)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The scratch files of one disk.
@@ -60,8 +88,9 @@ impl ScratchSpace {
             };
             // The removal of the slot's last file may have failed.
             disk.remove(&name(slot))?;
+            let file = Box::new(Unsynced(disk.open(&name(slot))?));
             // A separate `Health`, so that a failure of this file does not stop the node.
-            let file = open_file(disk, &name(slot), CACHE, &Health::default())?;
+            let file = open_database(file, &name(slot), CACHE, &Health::default())?;
             open.insert(slot, file.pages.clone());
             (slot, file)
         };
