@@ -91,6 +91,12 @@ pub trait Environment: Debug + Send + Sync {
     /// of a millisecond in real time.
     fn sleep_until(&self, until: Moment) -> BoxFuture<'static, ()>;
 
+    /// Completes at most `period` from now, for the pause of a periodic task. In real time such pauses end
+    /// together, so that an idle node wakes up once for all of them.
+    fn tick(&self, period: Duration) -> BoxFuture<'static, ()> {
+        self.sleep_until(self.moment().plus(period))
+    }
+
     /// Runs a task until it ends or the node halts, whichever comes first. On a halted node the
     /// task never runs.
     fn spawn_boxed(&self, task: BoxFuture<'static, ()>);

@@ -9,7 +9,19 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use crate::timestamp::Timestamp;
+
+/// Periodic tasks wake up at multiples of this time, which is the shortest interval of heartbeats.
+const TICK: Duration = Duration::from_millis(150);
+
+/// Shortens a period so that it ends on a tick, unless almost nothing would be left of it.
+pub(crate) fn aligned_pause(now: Timestamp, period: Duration) -> Duration {
+    let excess = now.plus(period).as_nanos() % crate::timestamp::nanos(TICK);
+    let pause = period.saturating_sub(Duration::from_nanos(excess));
+    if period >= TICK && pause > TICK / 8 { pause } else { period }
+}
 
 #[derive(Debug, Default)]
 struct Queue {
@@ -127,5 +139,30 @@ impl Drop for Sleep {
             drop(queue);
             drop(waker);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periodic_tasks_share_their_wakeups_and_none_is_late() {
+        let mut wakeups = std::collections::BTreeSet::new();
+        for (period, start) in [(150, 7), (150, 100), (200, 33), (300, 61), (500, 90), (1_000, 120)]
+        {
+            let (period, mut now) =
+                (Duration::from_millis(period), Timestamp::from_nanos(start * 1_000_000));
+            while now < Timestamp::from_nanos(30_000_000_000) {
+                let pause = aligned_pause(now, period);
+                assert!(pause <= period);
+                wakeups.insert(now.plus(pause));
+                // A task begins its next pause a little after it woke up.
+                now = now.plus(pause + Duration::from_micros(700));
+            }
+        }
+        assert!(wakeups.len() <= 230, "{}", wakeups.len());
+        let short = Duration::from_millis(100);
+        assert_eq!(aligned_pause(Timestamp::from_nanos(99_000_000), short), short);
     }
 }

@@ -31,7 +31,7 @@ use crate::gate::Gate;
 use crate::moment::Moment;
 use crate::os_clock::read_clock;
 use crate::threads::OwnedRuntime;
-use crate::timer::Timer;
+use crate::timer::{Timer, aligned_pause};
 use crate::timestamp::{Timestamp, nanos};
 
 /// How many of tokio's milliseconds one simulated millisecond takes.
@@ -432,6 +432,18 @@ impl Environment for NodeEnvironment {
 
     fn sleep_until(&self, until: Moment) -> BoxFuture<'static, ()> {
         self.world.sleep_until(until)
+    }
+
+    fn tick(&self, period: Duration) -> BoxFuture<'static, ()> {
+        let now = self.moment();
+        let pause = match &self.world.0.clockwork {
+            Clockwork::Real { epoch, .. } => {
+                aligned_pause(epoch.plus(now.since(Moment::START)), period)
+            }
+            // The phases of the nodes' tasks are one of the things that simulations vary.
+            Clockwork::Virtual { .. } => period,
+        };
+        self.sleep_until(now.plus(pause))
     }
 
     fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {

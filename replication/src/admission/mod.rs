@@ -176,7 +176,7 @@ impl Admission {
                 self.state().checked.retain(|peer, agrees| *agrees || peers.contains(peer));
                 peers.into_iter().for_each(|peer| self.check_in_background(peer));
             }
-            self.env.sleep(TICK).await;
+            self.env.tick(TICK).await;
         }
     }
 

@@ -92,7 +92,7 @@ impl Heartbeats {
     pub(super) async fn poll_loop(this: Weak<Self>, logs: LogStore) {
         let (mut is_requested, mut rest) = (false, Rest::default());
         while let Some(this) = this.upgrade() {
-            let pause = this.env.sleep(this.timing.heartbeat);
+            let pause = this.env.tick(this.timing.heartbeat);
             if !rest.may_skip((this.leases.detector.summary(), logs.change_count())) || is_requested
             {
                 let followers = this.poll_all().await;
@@ -118,7 +118,7 @@ impl Heartbeats {
             this.leases.renew_own_promise();
             let followers = lock(&this.followers).clone();
             followers.iter().for_each(|peer| this.env.spawn(Arc::clone(&this).send(*peer)));
-            let pause = this.env.sleep(interval);
+            let pause = this.env.tick(interval);
             drop(this);
             pause.await;
         }
@@ -130,7 +130,7 @@ impl Heartbeats {
         while let Some(this) = this.upgrade()
             && record.adapt(&this.leases).await.is_ok()
         {
-            let pause = this.env.sleep(this.timing.heartbeat);
+            let pause = this.env.tick(this.timing.heartbeat);
             drop(this);
             pause.await;
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use meridian_sql_catalog::{DEFAULT_DATABASE, build_key, build_row, build_rows, claimed_build};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::KeyRange;
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, Node, ReadAt, SYSTEM_TABLET, ScanRequest};
 
 use super::backfill::backfill;
@@ -75,7 +75,7 @@ pub(super) async fn build(
 pub(crate) async fn resume_abandoned(resources: Weak<Resources>, node: Weak<Node>) {
     loop {
         let (Some(resources), Some(node)) = (resources.upgrade(), node.upgrade()) else { return };
-        let pause = node.env().sleep(INTERVAL);
+        let pause = node.env().tick(INTERVAL);
         if node.leader_hint(SYSTEM_TABLET) == Some(node.id())
             && let Err(error) = take_up(&resources).await
         {

@@ -399,7 +399,7 @@ impl CatalogCache {
     /// no statement has to wait for either. Runs for as long as the cache exists.
     pub(crate) async fn maintain(default: Weak<Self>, env: Env) {
         loop {
-            env.sleep(RENEWAL).await;
+            env.tick(RENEWAL).await;
             let Some(default) = default.upgrade() else { return };
             let (shared, mut used) = (&default.shared, default.all());
             used.retain(|cache| cache.latest().version.is_some());

@@ -216,7 +216,7 @@ impl Node {
 
 /// Sleeps without keeping the node alive, and returns the node unless it has stopped.
 pub(crate) async fn tick_after(pause: Duration, node: &Weak<Node>) -> Option<Arc<Node>> {
-    let pause = node.upgrade()?.env().sleep(pause);
+    let pause = node.upgrade()?.env().tick(pause);
     pause.await;
     node.upgrade()
 }

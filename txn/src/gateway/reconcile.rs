@@ -8,7 +8,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::Timestamp;
 
 use super::system_writes::try_write_system;
 use super::{Node, tablet_map};
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) async fn run(node: Weak<Node>) {
     loop {
         let Some(node) = node.upgrade() else { return };
-        let pause = node.env().sleep(INTERVAL);
+        let pause = node.env().tick(INTERVAL);
         if let Err(error) = reconcile(&node).await {
             tracing::debug!(node = %node.id(), %error, "could not compare replicas with the tablet map");
         }

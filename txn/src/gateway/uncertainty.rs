@@ -44,7 +44,7 @@ async fn announce(node: Weak<Node>) {
             (announced, repeat_at) = (Some(announcement), now.plus(REPEAT));
             broadcast(&node, announcement);
         }
-        let pause = node.env().sleep(CHECK);
+        let pause = node.env().tick(CHECK);
         drop(node);
         pause.await;
     }

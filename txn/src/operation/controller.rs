@@ -50,7 +50,7 @@ pub(super) async fn run(node: Weak<Node>) {
             controller = Controller::default();
             false
         };
-        let pause = node.env().sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL });
+        let pause = node.env().tick(if is_busy { BUSY_INTERVAL } else { INTERVAL });
         drop(node);
         futures::future::select(pause, Box::pin(changes.changed())).await;
     }

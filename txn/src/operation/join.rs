@@ -69,7 +69,7 @@ pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
     let mut has_announced = false;
     loop {
         let Some(node) = node.upgrade() else { return };
-        let pause = node.env().sleep(INTERVAL);
+        let pause = node.env().tick(INTERVAL);
         if is_managed(&node) {
             if !std::mem::replace(&mut has_announced, true) {
                 handover::announce(&node, None).await;

@@ -59,7 +59,7 @@ pub(crate) async fn run(node: Weak<Node>, options: SplitOptions) {
     let mut watched: BTreeMap<TabletId, Watched> = BTreeMap::new();
     loop {
         let Some(node) = node.upgrade() else { return };
-        let pause = node.env().sleep(INTERVAL);
+        let pause = node.env().tick(INTERVAL);
         let tablets = node.open_tablets();
         watched.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
         // Allow one merge attempt per round, because each may wait for an unresponsive neighbour.

@@ -263,7 +263,7 @@ impl Run {
         let transport = self.transport.clone();
         async move {
             loop {
-                process.env.sleep(clock_monitor::INTERVAL).await;
+                process.env.tick(clock_monitor::INTERVAL).await;
                 if let Some(problem) = compare_clocks(process, &transport).await {
                     return problem;
                 }

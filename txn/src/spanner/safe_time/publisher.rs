@@ -44,7 +44,7 @@ pub(crate) async fn run(node: Weak<Node>) {
     let mut replicas = Locations::new();
     loop {
         let Some(node) = node.upgrade() else { return };
-        let pause = node.env().sleep(INTERVAL);
+        let pause = node.env().tick(INTERVAL);
         for (peer, closing) in node.spanner().safe_time.close_all(&node, &mut replicas) {
             let sender = Arc::clone(&node);
             node.env().spawn(async move {
