@@ -17,7 +17,7 @@ use meridian_sql_catalog::{
 };
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
-use meridian_txn::Mode;
+use meridian_txn::{Mode, TxnError};
 
 use super::alter::select_from;
 use super::backfill::add_entries;
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::bind::{Source, is_literal};
 use crate::context::StatementContext;
-use crate::error_mapping::{QueryError, sql_error};
+use crate::error_mapping::{QueryError, sql_error, txn_error};
 use crate::exec::rows::RowSet;
 use crate::exec::scan::{Modes, Reads, Under};
 use crate::plan::scalar::Evaluator;
@@ -92,6 +92,12 @@ async fn recreate(
         .iter_mut()
         .filter(|key| key.parent == table.id)
         .for_each(|key| key.parent = id);
+    if new.interleaved.is_none() {
+        // With this lock, the rows are sent to the new tablet while more are copied.
+        txn.lock(&whole_table(&new), context.lock_wait())
+            .await
+            .map_err(|error| txn_error(&error))?;
+    }
     copy_rows(context, &txn, (table, &new), &converted).await?;
 
     repoint(context, &*txn, table.id, id).await?;
@@ -212,13 +218,11 @@ async fn copy_rows(
             return Err(SqlError::new(SqlState::NOT_NULL_VIOLATION, message));
         }
         let encoder = codec.encoder(&columns)?;
-        for row in 0..batch.num_rows() {
-            let key = encoder.key(row);
-            if txn.insert(key.clone(), encoder.value(row)).is_err() {
-                let (name, values) = (
-                    context.catalog().primary_key_name(from),
-                    codec.describe_key(&key, &SessionFormat::default())?,
-                );
+        let rows = (0..batch.num_rows()).map(|row| (encoder.key(row), encoder.value(row)));
+        match txn.insert_all(rows.collect()) {
+            Err(TxnError::DuplicateKey { key }) => {
+                let name = context.catalog().primary_key_name(from);
+                let values = codec.describe_key(&key, &SessionFormat::default())?;
                 return Err(SqlError::new(
                     SqlState::UNIQUE_VIOLATION,
                     format!("could not create unique index \"{name}\""),
@@ -226,6 +230,7 @@ async fn copy_rows(
                 .constraint(name)
                 .detail(format!("Key {values} is duplicated.")));
             }
+            inserted => inserted.map_err(|error| txn_error(&error))?,
         }
         limit_memory(context, txn.as_ref())?;
     }

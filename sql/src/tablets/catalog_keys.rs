@@ -55,6 +55,11 @@ impl Transaction for InDatabase {
         self.inner.insert(stored_key(self.database, key), value)
     }
 
+    fn insert_all(&self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), TxnError> {
+        let stored = rows.into_iter().map(|(key, value)| (stored_key(self.database, key), value));
+        self.inner.insert_all(stored.collect())
+    }
+
     fn put(&self, key: Vec<u8>, value: Vec<u8>) {
         self.inner.put(stored_key(self.database, key), value);
     }

@@ -241,6 +241,14 @@ pub trait Transaction: Debug + Send + Sync {
     /// [`TxnError::DuplicateKey`] if there is one of its own.
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError>;
 
+    /// Adds rows, as [`Self::insert`] does.
+    ///
+    /// # Errors
+    /// As for [`Self::insert`].
+    fn insert_all(&self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), TxnError> {
+        rows.into_iter().try_for_each(|(key, value)| self.insert(key, value))
+    }
+
     /// Adds or replaces a row.
     fn put(&self, key: Vec<u8>, value: Vec<u8>);
 

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use meridian_sql_catalog::{TableInfo, TriggerEvent, codec};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
-use meridian_txn::{LockMode, Mode, Mutation, RowLock};
+use meridian_txn::{LockMode, Mode, Mutation, RowLock, TxnError};
 
 use super::changes::Changes;
 use super::triggers::Firing;
@@ -381,11 +381,19 @@ async fn apply(work: &Work<'_>, mut changes: Changes) -> Result<(), QueryError> 
     if let Some(txn) = txn.in_cluster().filter(|_| work.scope.resources.has_weak_isolation()) {
         changes.moved.iter().for_each(|[from, to]| txn.moves_row(from, to));
     }
-    for mutation in changes.finish() {
+    let mut mutations = changes.finish().peekable();
+    while let Some(mutation) = mutations.next() {
         match mutation {
             Mutation::Insert { key, value } => {
-                txn.insert(key.clone(), value)
-                    .map_err(|_| duplicate(&work.scope.snapshot, &key))?;
+                let (root, mut rows) = (codec::root_of(&key), vec![(key, value)]);
+                let follows = |it: &Mutation| matches!(it, Mutation::Insert { key, .. } if codec::root_of(key) == root);
+                while let Some(Mutation::Insert { key, value }) = mutations.next_if(follows) {
+                    rows.push((key, value));
+                }
+                txn.insert_all(rows).map_err(|error| match error {
+                    TxnError::DuplicateKey { key } => duplicate(&work.scope.snapshot, &key),
+                    error => txn_error(&error),
+                })?;
             }
             Mutation::Put { key, value } => txn.put(key, value),
             Mutation::Delete { key } => txn.delete(key),

@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 use meridian_storage::{DataStore, KeyRange};
 
-use super::data::{Changes, Mutation};
+use super::data::{Changes, Mutation, changes_within};
 use super::error::{Result, TxnError};
 use super::scratch_changes::SpillWriter;
 use super::spill::OwnWrites;
+
+/// The fewest rows that [`WriteBuffer::insert_all`] writes directly to the scratch file.
+const LONG_RUN: usize = 16;
 
 /// A point in a transaction to which its writes can be rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +105,11 @@ impl WriteBuffer {
         self.size
     }
 
+    /// About how many bytes of changes were written to the scratch file.
+    pub(crate) fn spilled_bytes(&self) -> usize {
+        self.spilled.as_ref().map_or(0, |it| it.bytes)
+    }
+
     /// The approximate bytes of the changes in memory. Once the buffer has spilled, the result also
     /// counts the undo log, which cannot be spilled.
     pub(crate) fn memory(&self) -> usize {
@@ -121,6 +129,35 @@ impl WriteBuffer {
         };
         self.change(key, Some(new));
         Ok(())
+    }
+
+    /// Adds rows. Once the buffer has spilled, a run of ascending keys between the existing ones goes
+    /// directly to the scratch file.
+    pub(crate) fn insert_all(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<()> {
+        let is_direct = self.undo.is_none() && self.is_new_run(&rows);
+        let Some(spilled) = self.spilled.as_mut().filter(|_| is_direct) else {
+            return rows.into_iter().try_for_each(|(key, value)| self.insert(key, value));
+        };
+        (self.count, self.gap) = (self.count + rows.len() as u64, None);
+        let written =
+            spilled.write(rows.into_iter().map(|(key, value)| Mutation::Insert { key, value }));
+        self.failure = self.failure.take().or(written.err());
+        Ok(())
+    }
+
+    /// Whether the buffer has spilled, the keys ascend, and no change lies between the first and the last.
+    fn is_new_run(&self, rows: &[(Vec<u8>, Vec<u8>)]) -> bool {
+        let (Some(writer), [(first, _), .., (last, _)]) = (&self.spilled, rows) else {
+            return false;
+        };
+        let span = KeyRange::new(first.clone(), KeyRange::point(last.clone()).end);
+        rows.len() >= LONG_RUN
+            && rows.is_sorted_by(|(one, _), (next, _)| one < next)
+            && changes_within(&self.changes, &span).next().is_none()
+            && writer
+                .spilled
+                .first_from(first)
+                .is_ok_and(|next| next.is_none_or(|it| !span.contains(it.key())))
     }
 
     /// Adds or replaces a row. A buffered insert stays an insert, so the commit still checks that
@@ -211,10 +248,34 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::changes_within;
 
     fn key(k: u8) -> Vec<u8> {
         vec![k]
+    }
+
+    fn run(first: u8, count: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
+        (first..first + count).map(|k| (key(k), vec![k])).collect()
+    }
+
+    #[test]
+    fn new_ascending_rows_bypass_the_memory_of_a_spilled_buffer() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let disk = Arc::new(SimulatedDisk::new());
+            let storage =
+                Storage::open(world.node(1), disk, StorageOptions::default()).expect("it opens");
+            let mut buffer = WriteBuffer::default();
+            buffer.insert_all(run(100, 20)).expect("new");
+            buffer.spill(&storage.data, usize::MAX).expect("spilled");
+            for first in [120, 50] {
+                buffer.insert_all(run(first, 20)).expect("new");
+            }
+            assert_eq!((buffer.changes().len(), buffer.count()), (0, 60));
+            assert_eq!(
+                buffer.insert_all(run(40, 20)),
+                Err(TxnError::DuplicateKey { key: key(50) })
+            );
+            assert_eq!(buffer.changes().len(), 10);
+        });
     }
 
     #[test]
@@ -271,7 +332,7 @@ mod tests {
 
         #[test]
         fn spilling_changes_nothing_but_the_memory(
-            steps in prop::collection::vec((0..7_u8, 0..6_u8), 0..60),
+            steps in prop::collection::vec((0..8_u8, 0..6_u8), 0..60),
         ) {
             World::run_virtual(1, CostModel::default(), |world| async move {
                 let disk = Arc::new(SimulatedDisk::new());
@@ -293,6 +354,7 @@ mod tests {
                     3 => buffer.discard(key(k)),
                     4 => savepoint = Some(buffer.savepoint()),
                     5 => savepoint.into_iter().for_each(|to| buffer.roll_back(to)),
+                    7 => return buffer.insert_all(run(k * 13, 16)),
                     _ => {}
                 }
                 Ok(())

@@ -52,16 +52,6 @@ impl Mutation {
         }
     }
 
-    /// Adds the change to a batch, as a version at `at`.
-    pub(crate) fn write(self, at: Timestamp, batch: &mut WriteBatch) {
-        match self {
-            Self::Insert { key, value } | Self::Put { key, value } => {
-                batch.put(key, at, Some(value));
-            }
-            Self::Delete { key } => batch.put(key, at, None),
-        }
-    }
-
     /// The approximate encoded size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -69,6 +59,61 @@ impl Mutation {
             Self::Insert { key, value } | Self::Put { key, value } => key.len() + value.len() + 8,
             Self::Delete { key } => key.len() + 8,
         }
+    }
+}
+
+/// A [`Mutation`] that borrows its key and value. Both have the same encoding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) enum MutationRef<'m> {
+    Insert { key: &'m [u8], value: &'m [u8] },
+    Put { key: &'m [u8], value: &'m [u8] },
+    Delete { key: &'m [u8] },
+}
+
+impl<'m> MutationRef<'m> {
+    pub(crate) fn key(self) -> &'m [u8] {
+        match self {
+            Self::Insert { key, .. } | Self::Put { key, .. } | Self::Delete { key } => key,
+        }
+    }
+
+    fn value(self) -> Option<&'m [u8]> {
+        match self {
+            Self::Insert { value, .. } | Self::Put { value, .. } => Some(value),
+            Self::Delete { .. } => None,
+        }
+    }
+
+    /// The bytes of its key and value.
+    pub(crate) fn bytes(self) -> usize {
+        self.key().len() + self.value().map_or(0, <[u8]>::len)
+    }
+}
+
+/// An owned or borrowed mutation.
+pub(crate) trait AsMutation {
+    fn as_mutation(&self) -> MutationRef<'_>;
+
+    /// Adds the change to a batch, as a version at `at`.
+    fn write(&self, at: Timestamp, batch: &mut WriteBatch) {
+        let change = self.as_mutation();
+        batch.put_slice(change.key(), at, change.value());
+    }
+}
+
+impl AsMutation for Mutation {
+    fn as_mutation(&self) -> MutationRef<'_> {
+        match self {
+            Self::Insert { key, value } => MutationRef::Insert { key, value },
+            Self::Put { key, value } => MutationRef::Put { key, value },
+            Self::Delete { key } => MutationRef::Delete { key },
+        }
+    }
+}
+
+impl AsMutation for MutationRef<'_> {
+    fn as_mutation(&self) -> MutationRef<'_> {
+        *self
     }
 }
 

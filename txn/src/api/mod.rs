@@ -32,11 +32,11 @@ pub use columns::Columns;
 pub(crate) use commit::Committed;
 pub use commit::{CommitKind, CommitPath, CommitProtocol, CommitReport, Phases};
 pub use concurrency::{ConcurrencyOptions, ConflictCause, Isolation, LockPolicy};
+pub(crate) use data::{AsMutation, Grant, Leased, MutationRef, READ_LEASE, hull};
 pub use data::{
     Changes, LeasedRead, Mutation, OnePhaseTxn, ReadAt, ReadSet, Row, SOON, ScanRequest,
     ScanResult, TabletRead, TxnLock, WriteRequest, changes_within, row_of,
 };
-pub(crate) use data::{Grant, Leased, READ_LEASE, hull};
 pub use error::TxnError;
 pub(crate) use error::{Result, not_executed};
 pub use lock_mode::{LockMode, LockSavepoint, RowLock};

@@ -46,7 +46,7 @@ fn put_block(batch: &mut WriteBatch, changes: &[Mutation]) -> Result<()> {
         let stored: Stored<'_> = (kind, Bytes::new(change.key()), Bytes::new(value));
         block = postcard::to_extend(&stored, block).map_err(malformed)?;
     }
-    batch.put(last.key(), Timestamp::MIN, Some(block));
+    batch.put_slice(last.key(), Timestamp::MIN, Some(&block));
     Ok(())
 }
 
@@ -139,13 +139,15 @@ pub(super) struct SpillWriter {
     pub(super) spilled: Spilled,
     /// The first key of each block that has several changes, by its last key.
     large_blocks: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The size of all changes that were written, including those that were replaced.
+    pub(super) bytes: usize,
 }
 
 impl SpillWriter {
     pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self> {
         let spilled =
             Spilled { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit };
-        Ok(Self { spilled, large_blocks: BTreeMap::new() })
+        Ok(Self { spilled, large_blocks: BTreeMap::new(), bytes: 0 })
     }
 
     /// Stores changes that are in key order, and replaces earlier ones of the same keys.
@@ -166,6 +168,7 @@ impl SpillWriter {
                 batch_bytes += bytes;
             }
             self.spilled.view = self.spilled.file.write(batch)?;
+            self.bytes += batch_bytes;
         }
         Ok(())
     }

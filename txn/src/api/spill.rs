@@ -65,6 +65,15 @@ impl OwnWrites {
         Ok(Arc::new(found))
     }
 
+    /// The longest beginning of a range whose changes are all spilled. It ends with a change. `None` if
+    /// there is no such change, or it cannot be read.
+    pub(crate) fn spilled_prefix(&self, range: &KeyRange) -> Option<KeyRange> {
+        let in_memory = changes_within(&self.recent, range).next().map(|(key, _)| key.clone());
+        let range = KeyRange::new(range.start.clone(), in_memory.or(range.end.clone()));
+        let last = self.spilled().ok()??.scan(&range, Direction::Backward).ok()?.next()?.ok()?;
+        Some(KeyRange::new(range.start, KeyRange::point(last.key()).end))
+    }
+
     /// Loads all changes into memory. Fails in the same cases as `within`.
     pub(crate) fn into_changes(self) -> Result<Changes> {
         let all = self.within(&[KeyRange::all()])?;

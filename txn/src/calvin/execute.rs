@@ -17,7 +17,7 @@ use super::progress::{DONE, METADATA, record};
 use super::validate::validate;
 use super::vote_cache::Round;
 use super::{checkpoint, large, reexecution, votes};
-use crate::api::{Computed, Mutation, Result, TxnError};
+use crate::api::{AsMutation, Computed, Mutation, Result, TxnError};
 use crate::failpoints;
 use crate::tablets::map::{directory_delete, directory_range};
 
@@ -243,7 +243,7 @@ async fn write(
             }
             let is_early = rows.len() == BATCH_ROWS && !directory.contains(mutation.key());
             let batch = if is_early { &mut ahead } else { &mut effects.batch };
-            (*mutation).clone().write(at, batch);
+            mutation.write(at, batch);
         }
         if !ahead.is_empty() {
             calvin.data.commit(ahead)?;

@@ -193,6 +193,9 @@ pub(crate) trait AtomicCommit: Send + Sync {
         false
     }
 
+    /// Called when a transaction may have spilled more writes. The engine may start to send them.
+    fn on_spill(&self, _txn: &Transaction) {}
+
     /// Commits a transaction's writes. `size` is the size in bytes of the writes that are in
     /// memory, without those that were spilled to disk.
     async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed>;

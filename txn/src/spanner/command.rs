@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commit::one_entry::messages::Carried;
 use super::commit::parallel::messages::LoggedVote;
+use super::commit::staged::packed::Packed;
 use super::commit::two_phase::messages::{Decided, Prepared, Writes};
 use super::commit::two_phase::participant::Outcomes;
 use crate::api::{Mutation, Result, TxnId, WriteRequest};
@@ -44,11 +45,10 @@ pub(crate) enum Command {
     Stage { content: Content, part: u64, versions: Versions },
     /// Stop serving permanently, because the tablet was merged away or its table was dropped.
     Retire,
-    /// Validate a chunk of a large transaction's writes as if it were written at the timestamp
-    /// `min`, and store the chunk.
-    StageChunk { txn: TxnId, number: u64, min: Timestamp, mutations: Vec<Mutation> },
-    /// Delete the chunks that `StageChunk` stored for `txns`, which have lost their locks and can
-    /// no longer commit.
+    /// [`Command::StageChunk`] as storage formats 7 and 8 have logged it.
+    StagePlainChunk { txn: TxnId, number: u64, min: Timestamp, mutations: Vec<Mutation> },
+    /// Delete the chunks that `StageChunk` stored for `txns`, which have lost their locks or
+    /// retracted the chunks.
     Discard { txns: Vec<TxnId> },
     /// A participant's vote to commit, with its writes.
     Prepare(Prepared),
@@ -92,6 +92,9 @@ pub(crate) enum Command {
     BarVote { txn: TxnId, expires: Timestamp, now: Timestamp },
     /// The outcome that the votes of a parallel commit imply.
     Conclude(Decided),
+    /// Validate a chunk of a large transaction's writes as if it were written at the timestamp
+    /// `min`, and store the chunk.
+    StageChunk { txn: TxnId, number: u64, min: Timestamp, chunk: Packed },
 }
 
 /// Changes that are piggybacked on another entry, because no client waits for them.

@@ -251,6 +251,10 @@ impl AtomicCommit for TabletCommit {
         true
     }
 
+    fn on_spill(&self, txn: &Transaction) {
+        commit::staged::early::send(txn);
+    }
+
     async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed> {
         commit::gateway::commit(txn, writes, size).await
     }

@@ -38,6 +38,8 @@ impl Relocation for TabletRelocation {
             target: state.target.or_else(|| state.joint.then(|| Target::of(&state.descriptor))),
             freedom: match state.descriptor.id {
                 SYSTEM_TABLET => Freedom::Corrected,
+                // A move would cost a bulk load its locks.
+                _ if !state.staged.is_empty() => Freedom::Pinned,
                 _ => Freedom::Balanced,
             },
             descriptor: state.descriptor,

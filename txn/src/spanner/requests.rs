@@ -11,6 +11,7 @@ use super::catalog::HolderId;
 use super::command::{Absorb, Content, Unchanged, Versions};
 use super::commit::one_entry::messages::CommittedWrites;
 use super::commit::parallel::messages::VoteRequest;
+use super::commit::staged::packed::Packed;
 use super::commit::two_phase::coordinator::Contention;
 use super::commit::two_phase::messages::{Anchor, Ballot, Commit, Prepare};
 use super::optimistic::ReadCheck;
@@ -229,6 +230,11 @@ pub(crate) enum Request {
         txn: TxnId,
         at: Timestamp,
     },
+    /// Delete the chunks that a transaction has sent before its commit, and refuse any that arrive late.
+    RetractChunks {
+        tablet: TabletId,
+        txn: TxnId,
+    },
 }
 
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.
@@ -263,5 +269,7 @@ pub(crate) struct Chunk {
     /// locks were lost.
     pub(crate) held: LockEpoch,
     pub(crate) number: u64,
-    pub(crate) mutations: Vec<Mutation>,
+    /// Whether it is sent [before the commit](super::commit::staged::early).
+    pub(crate) is_early: bool,
+    pub(crate) writes: Packed,
 }

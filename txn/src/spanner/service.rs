@@ -83,6 +83,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
         Request::StageChunk(chunk) => {
             answer(staged::leader::stage(&node.tablet(chunk.tablet)?, chunk).await)
         }
+        Request::RetractChunks { tablet, txn } => {
+            answer(staged::leader::retract(&node.tablet(tablet)?, txn).await)
+        }
         Request::Recall { tablet, participant, term } => {
             let leader = leader(node, tablet).await?;
             answer(one_entry::recovery::on_recall(&leader, participant, term).await)

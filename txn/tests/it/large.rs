@@ -12,13 +12,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_storage::TabletId;
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, seeds};
-use meridian_txn::{Age, CommitProtocol, Mode, Node, SplitOptions, Transaction, TxnError, Wait};
+use meridian_txn::{
+    Age, CommitProtocol, Mode, Node, SplitOptions, Transaction, TxnError, Wait, failpoints,
+    table_range,
+};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::chaos::{NODES, gateway, under_faults};
 use crate::checks::settle;
-use crate::cluster::{Cluster, Setup, key, run, run_setup};
+use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
 use crate::kv::scan;
 
 const KEYS: u64 = 40;
@@ -26,6 +29,9 @@ const WRITERS: u64 = 3;
 
 /// Smaller than two changes.
 const CHUNK_BYTES: usize = 40;
+
+/// The number of rows that their transaction replaces before it commits.
+const REPLACED: u64 = u64::MAX;
 
 #[derive(Debug, Default)]
 struct Known {
@@ -43,18 +49,45 @@ impl Known {
         assert!(numbers.len() <= 1, "parts of several: {rows:?}");
         assert!(rows.is_empty() || rows.len() as u64 == KEYS, "a part: {rows:?}");
         assert!(numbers.is_disjoint(&self.canceled), "it was canceled: {numbers:?}");
+        assert!(!numbers.contains(&REPLACED), "they were replaced: {rows:?}");
         self.reads += 1;
     }
 }
 
 type Shared = Arc<Mutex<Known>>;
 
+fn write_all(txn: &Transaction, number: u64) {
+    (0..KEYS).for_each(|k| txn.put(key(k), number.to_be_bytes().to_vec()));
+}
+
+/// Makes the transaction spill, by deleting a long key that follows `key(k)`.
+fn spill_after(txn: &Transaction, k: u64) {
+    txn.delete([key(k), vec![1; CHUNK_BYTES * 64]].concat());
+    txn.spill(usize::MAX).expect("spilled");
+    assert_eq!(txn.size(), 0, "nothing stays in memory");
+}
+
+/// Writes as a bulk load does, whose chunks are sent before the commit. Some of them become outdated.
+async fn load(txn: &Transaction, env: &Env, rng: &mut StdRng, number: u64) -> Result<(), TxnError> {
+    txn.lock(&table_range(TABLE), Wait::Forever).await?;
+    let is_replaced = rng.random_bool(0.4);
+    write_all(txn, if is_replaced { REPLACED } else { number });
+    spill_after(txn, KEYS);
+    env.sleep(Duration::from_millis(rng.random_range(0..300))).await;
+    if is_replaced {
+        if rng.random_bool(0.5) {
+            txn.discard_writes();
+        }
+        write_all(txn, number);
+    }
+    spill_after(txn, KEYS + 1);
+    Ok(())
+}
+
 fn begin(node: &Arc<Node>, age: &mut Option<Age>, number: u64) -> Transaction {
     let txn = node.begin(*age, CommitProtocol::CommitWait, Timestamp::MIN);
     age.get_or_insert(txn.age());
-    for k in 0..KEYS {
-        txn.put(key(k), number.to_be_bytes().to_vec());
-    }
+    write_all(&txn, number);
     if number.is_multiple_of(3) {
         // These deletions only make it large enough to spill.
         (KEYS..KEYS * 5).for_each(|k| txn.delete(key(k)));
@@ -79,7 +112,15 @@ async fn write(cluster: Arc<Cluster>, env: Env, until: Duration, known: Shared) 
                 known.last
             };
             let txn = begin(&node, &mut age, number);
-            if rng.random_bool(0.5) {
+            if rng.random_bool(0.3) {
+                txn.relax_isolation();
+            }
+            if rng.random_bool(0.4) {
+                let loaded = load(&txn, &env, &mut rng, number);
+                if !matches!(env.timeout(Duration::from_secs(20), loaded).await, Ok(Ok(()))) {
+                    continue;
+                }
+            } else if rng.random_bool(0.5) {
                 let keys = vec![key(rng.random_range(0..KEYS))];
                 let read = txn.get(keys, Mode::Shared, Wait::Forever);
                 if !matches!(env.timeout(Duration::from_secs(20), read).await, Ok(Ok(_))) {
@@ -147,6 +188,8 @@ fn history(seed: u64) -> (u64, Known) {
         let node = cluster.node(1);
         node.refresh_directory().await.expect("read");
         node.split(key(KEYS / 2)).await.expect("split");
+        // A node cannot start again while a handle to it remains.
+        drop(node);
         let env: Env = cluster.world.node(10_000);
         let until = Duration::from_secs(20);
         let known = Shared::default();
@@ -214,4 +257,58 @@ fn a_leader_that_comes_in_the_middle_goes_on_or_refuses() {
             settle(&cluster).await;
         });
     }
+}
+
+/// Locks two tablets, calls `write`, spills, calls `change`, and commits. Returns the numbers
+/// of chunks that were sent before and during the commit, and the sum of the rows.
+fn chunks_of_a_load(write: fn(&Transaction), change: fn(&Transaction)) -> [u64; 3] {
+    run_setup(Setup { piece: CHUNK_BYTES, ..Setup::default() }, |cluster| async move {
+        cluster.create_tablet(1).await;
+        let node = cluster.node(2);
+        node.refresh_directory().await.expect("read");
+        node.split(key(KEYS / 2)).await.expect("split");
+        let chunks = || cluster.world.reached().get(failpoints::STAGES_CHUNK).copied().unwrap_or(0);
+        let txn = node.begin(None, CommitProtocol::CommitWait, Timestamp::MIN);
+        txn.lock(&table_range(TABLE), Wait::Forever).await.expect("locked");
+        write(&txn);
+        spill_after(&txn, KEYS);
+        node.env().sleep(Duration::from_secs(1)).await;
+        let early = chunks();
+        change(&txn);
+        txn.commit().await.expect("committed");
+        settle(&cluster).await;
+        let rows = scan(&node).await.expect("serves");
+        [early, chunks() - early, rows.iter().map(|(_, number)| number).sum()]
+    })
+}
+
+fn ones(txn: &Transaction) {
+    write_all(txn, 1);
+}
+
+#[test]
+fn an_unsorted_load_is_staged_once_at_its_commit() {
+    let descending = |txn: &Transaction| {
+        (0..KEYS).rev().for_each(|k| txn.put(key(k), 1_u64.to_be_bytes().into()));
+    };
+    assert_eq!(chunks_of_a_load(descending, |_| {}), [0, 21, KEYS]);
+}
+
+#[test]
+fn a_load_is_staged_before_its_commit() {
+    assert_eq!(chunks_of_a_load(ones, |_| {}), [21, 0, KEYS]);
+    assert_eq!(
+        chunks_of_a_load(ones, |txn| txn.put(key(KEYS + 1), 5_u64.to_be_bytes().into())),
+        [21, 1, KEYS + 5]
+    );
+}
+
+#[test]
+fn a_tablet_whose_early_chunks_are_outdated_gets_all_its_writes_again() {
+    assert_eq!(
+        chunks_of_a_load(ones, |txn| txn.put(key(3), 5_u64.to_be_bytes().into())),
+        [21, 10, KEYS + 4]
+    );
+    assert_eq!(chunks_of_a_load(ones, |txn| txn.discard(key(0))), [21, 10, KEYS - 1]);
+    assert_eq!(chunks_of_a_load(ones, Transaction::discard_writes), [21, 0, 0]);
 }

@@ -12,6 +12,14 @@ pub(super) const SCHEMA: &str = "CREATE TABLE large_rows (id bigint PRIMARY KEY,
 const LAST_ROW: u64 = 4_000_000;
 const PATIENCE: Duration = Duration::from_mins(2);
 
+/// A SQL expression for a text that takes about its full size in messages and logs. Its period exceeds the
+/// 64 KiB in which the compression of large writes finds repetitions.
+#[must_use]
+pub fn incompressible_text(bytes: u64) -> String {
+    let period = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 2100) AS n)";
+    format!("left(repeat({period}, {}), {bytes})", bytes.div_ceil(2_100 * 32))
+}
+
 /// The ids and sizes of the rows that were acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct LargeRows(Mutex<Vec<(u64, u64)>>);
@@ -19,7 +27,7 @@ pub(super) struct LargeRows(Mutex<Vec<(u64, u64)>>);
 impl LargeRows {
     pub async fn insert(&self, sim: &Simulation, bytes: u64) -> Result<(), ClientError> {
         let id = sim.env.random() >> 1;
-        let sql = format!("INSERT INTO large_rows VALUES ({id}, repeat('x', {bytes}))");
+        let sql = format!("INSERT INTO large_rows VALUES ({id}, {})", incompressible_text(bytes));
         sim.database.ask(&sql, PATIENCE).await.inspect_err(|error| {
             if !is_fault(sim, error) {
                 sim.violation(format!("{sql}: {error}"));

@@ -44,6 +44,7 @@ mod watchdog;
 pub use concurrency::Concurrency;
 pub use event_log::EventLog;
 pub use fault::Kind;
+pub use large_rows::incompressible_text;
 pub use plan::{Clocks, Plan};
 pub use report::Report;
 

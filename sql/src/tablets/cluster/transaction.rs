@@ -261,6 +261,10 @@ impl Transaction for ClusterTransaction {
         self.inner.insert(key, value)
     }
 
+    fn insert_all(&self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), TxnError> {
+        self.inner.insert_all(rows)
+    }
+
     fn put(&self, key: Vec<u8>, value: Vec<u8>) {
         self.inner.put(key, value);
     }

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_server_harness::simulation::incompressible_text;
 use meridian_server_node::cluster::{Cluster, ClusterOptions};
 use meridian_server_node::options::DataPlace;
 use meridian_storage::{Disk, DiskFaults};
@@ -127,7 +128,12 @@ fn a_node_whose_disk_was_full_says_so_and_comes_back_by_itself() {
             let cluster = filled(world, protocol).await;
             let disk = cluster.disk(1).expect("in memory");
             disk.set_faults(DiskFaults { capacity: Some(disk.used()), ..DiskFaults::default() });
-            let _ = send(&cluster, 2, "INSERT INTO t VALUES (0, repeat('x', 3000000))").await;
+            let _ = send(
+                &cluster,
+                2,
+                &format!("INSERT INTO t VALUES (0, {})", incompressible_text(3_000_000)),
+            )
+            .await;
             sleep(&cluster, 20 * SECOND).await;
             assert!(run(&cluster, 2, STATE).await.starts_with("failed: no space is left"));
             run(&cluster, 2, "INSERT INTO t VALUES (-1, 'without node 1')").await;

@@ -1,5 +1,6 @@
 //! Wrong clocks, stalled disks and wrong folders on one node.
 
+use meridian_server_harness::simulation::incompressible_text;
 use meridian_server_node::cluster::Cluster;
 use meridian_storage::SimulatedDisk;
 use meridian_truetime::{ClockSettings, EnvironmentExt};
@@ -132,8 +133,12 @@ fn a_node_is_not_ready_before_it_has_caught_up() {
             cluster.stop_node(3).await.expect("it exists");
             // More than Calvin keeps in memory.
             for key in 2..14 {
-                run(cluster, 1, &format!("INSERT INTO t VALUES ({key}, 0, repeat('x', 1000000))"))
-                    .await;
+                run(
+                    cluster,
+                    1,
+                    &format!("INSERT INTO t VALUES ({key}, 0, {})", incompressible_text(1_000_000)),
+                )
+                .await;
             }
             cluster.network().set_bandwidth(2_000_000.try_into().ok());
             cluster.start_node(3).await.expect("it starts");

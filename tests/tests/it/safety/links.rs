@@ -2,6 +2,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_server_harness::simulation::incompressible_text;
 use meridian_server_node::cluster::Cluster;
 use meridian_tests::virtual_cluster::start_with;
 use meridian_truetime::{CostModel, World};
@@ -29,7 +30,8 @@ fn a_row_commits(bytes: usize, protocol: CommitProtocol) {
         let cluster = far_apart(world, protocol).await;
         settle(&cluster).await;
         let terms = run(&cluster, 1, TERMS).await;
-        let insert = |k| format!("INSERT INTO t VALUES ({k}, repeat('x', {bytes}))");
+        let insert =
+            |k| format!("INSERT INTO t VALUES ({k}, {})", incompressible_text(bytes as u64));
         run(&cluster, 1, &insert(1)).await;
         run(&cluster, 2, &format!("BEGIN; {}; COMMIT", insert(2))).await;
         for filter in ["k = 1", "k > 1"] {
@@ -62,7 +64,10 @@ fn a_large_transaction_over_many_tablets_commits_over_slow_links() {
         for key in 1..150 {
             run(&cluster, 1, &format!("SELECT meridian.split('t', {key})")).await;
         }
-        let insert = "INSERT INTO t SELECT k, repeat('x', 250000) FROM generate_series(0, 149) k";
+        let insert = format!(
+            "INSERT INTO t SELECT k, {} FROM generate_series(0, 149) k",
+            incompressible_text(250_000)
+        );
         run(&cluster, 2, &format!("BEGIN; {insert}; COMMIT")).await;
         assert_eq!(run(&cluster, 3, "SELECT sum(length(v)) FROM t").await, "37500000");
     });

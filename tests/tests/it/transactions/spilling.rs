@@ -64,3 +64,26 @@ fn a_primary_key_is_added_to_a_table_that_does_not_fit_in_memory() {
         assert_eq!(number(&mut client, "SELECT sum(k) FROM heap").await, 5_999 * 3_000);
     });
 }
+
+/// COPY locks its table after 10,000 rows, and from then on sends them to the tablets.
+#[test]
+fn rows_that_copy_has_sent_early_are_changed_and_rolled_back() {
+    const ROWS: u64 = 13_000;
+    with_little_memory(|mut client| async move {
+        let rows: String = (0..ROWS).map(|k| format!("{k}\tx\n")).collect();
+        ok(&mut client, "SET meridian.max_transaction_size = '16MB'").await;
+        for (before, after, added) in [
+            ("SAVEPOINT s", "ROLLBACK TO s", 0),
+            ("INSERT INTO u VALUES (-1, 'x'); SAVEPOINT s", "ROLLBACK TO s", 1),
+            ("SELECT 1", "DELETE FROM u WHERE k = 7", ROWS - 1),
+            ("SELECT 1", "ALTER TABLE u ALTER k TYPE bigint", ROWS),
+        ] {
+            ok(&mut client, "CREATE TABLE u (k int PRIMARY KEY, v text)").await;
+            ok(&mut client, &format!("BEGIN; {before}")).await;
+            client.copy("COPY u FROM STDIN", rows.clone()).await.expect("copied");
+            ok(&mut client, &format!("{after}; COMMIT")).await;
+            assert_eq!(number(&mut client, "SELECT count(*) FROM u").await, added, "{after}");
+            ok(&mut client, "DROP TABLE u").await;
+        }
+    });
+}

@@ -193,6 +193,7 @@ impl Transaction {
     /// undoes. A serializable transaction keeps them as read locks, because it has seen those rows.
     pub fn unlock_since(&self, first: LockSavepoint) {
         let end = self.lock_savepoint();
+        self.state().early.on_undo();
         let forget = |it: &mut Restorable| it.locks.retain(|it| it.savepoint < first);
         let keeps_reads = self.state().restorable.as_mut().map(forget).is_none();
         self.concurrency().unlock(self, first..end, keeps_reads);

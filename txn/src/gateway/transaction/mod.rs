@@ -16,6 +16,7 @@
 
 mod catalog;
 mod commit;
+pub(crate) mod early_chunks;
 mod leased;
 pub(crate) mod locking;
 mod mechanisms;
@@ -47,6 +48,9 @@ use crate::sync::lock;
 /// which is 16 MiB by default. `chunk_bytes` is the size of the chunks in which a large commit
 /// sends its writes.
 const SPILL_CHUNKS: usize = 64;
+
+/// A bulk load first spills at this many chunks, because only spilled writes are sent before the commit.
+const LOAD_SPILL_CHUNKS: usize = 8;
 
 /// A read-write transaction. Dropping it rolls it back.
 #[derive(Debug)]
@@ -180,13 +184,17 @@ impl Transaction {
     /// # Errors
     /// When the disk fails. The transaction can then only be rolled back.
     pub fn spill(&self, read_limit: usize) -> Result<()> {
-        let (node, writes) = (&self.node, &mut self.state().writes);
-        if writes.size() < node.chunk_bytes.saturating_mul(SPILL_CHUNKS)
-            || !node.engine.commits.streams_writes()
+        let (node, mut state) = (&self.node, self.state());
+        let begins_load = state.early.is_only_loading() && state.writes.spilled_bytes() == 0;
+        let chunks = if begins_load { LOAD_SPILL_CHUNKS } else { SPILL_CHUNKS };
+        if state.writes.size() >= node.chunk_bytes.saturating_mul(chunks)
+            && node.engine.commits.streams_writes()
         {
-            return Ok(());
+            state.writes.spill(&node.storage.data, read_limit)?;
         }
-        writes.spill(&node.storage.data, read_limit)
+        drop(state);
+        node.engine.commits.on_spill(self);
+        Ok(())
     }
 
     /// The approximate memory use of the buffered writes in bytes.
@@ -202,12 +210,12 @@ impl Transaction {
 
     /// Undoes the writes since a savepoint. The locks are kept.
     pub fn roll_back_to(&self, savepoint: Savepoint) {
-        self.state().writes.roll_back(savepoint);
+        self.state().writes_to_undo().roll_back(savepoint);
     }
 
     /// Undoes all changes and invalidates all savepoints. The locks and the read set are kept.
     pub fn discard_writes(&self) {
-        self.state().writes = WriteBuffer::default();
+        *self.state().writes_to_undo() = WriteBuffer::default();
     }
 
     /// The number of row changes since the transaction began or discarded its writes.
@@ -229,22 +237,32 @@ impl Transaction {
     /// # Errors
     /// [`TxnError::DuplicateKey`] if this transaction has written such a row already.
     pub fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
-        self.state().writes.insert(key, value)
+        self.state().writes_to(&key).insert(key, value)
+    }
+
+    /// Adds rows, as [`Self::insert`] does. It is faster for a bulk load whose keys ascend.
+    ///
+    /// # Errors
+    /// As for [`Self::insert`]. The rows before the duplicate are added.
+    pub fn insert_all(&self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<()> {
+        let mut state = self.state();
+        rows.iter().for_each(|(key, _)| state.early.on_write(key));
+        state.writes.insert_all(rows)
     }
 
     /// Adds or replaces a row.
     pub fn put(&self, key: Vec<u8>, value: Vec<u8>) {
-        self.state().writes.put(key, value);
+        self.state().writes_to(&key).put(key, value);
     }
 
     /// Removes a row, if it exists.
     pub fn delete(&self, key: Vec<u8>) {
-        self.state().writes.delete(key);
+        self.state().writes_to(&key).delete(key);
     }
 
     /// Removes the buffered write of a key.
     pub fn discard(&self, key: Vec<u8>) {
-        self.state().writes.discard(key);
+        self.state().writes_to(&key).discard(key);
     }
 
     /// The concurrency control of this transaction.

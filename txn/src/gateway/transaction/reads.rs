@@ -131,7 +131,9 @@ impl Transaction {
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
     pub async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<()> {
-        read_range(self, range, Mode::Exclusive, wait, 0).await.map(drop)
+        read_range(self, range, Mode::Exclusive, wait, 0).await?;
+        self.state().early.on_lock(range);
+        Ok(())
     }
 
     /// As [`Self::lock`], for a change of the table's definition. Other transactions can still lock

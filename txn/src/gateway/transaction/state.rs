@@ -8,6 +8,7 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp};
 use tokio::sync::{oneshot, watch};
 
+use super::early_chunks::EarlyChunks;
 use crate::api::{
     CatalogDependency, Columns, CommitKind, CommitReport, Leased, LockMode, LockSavepoint,
     Mechanisms, Protocol, WriteBuffer,
@@ -51,6 +52,7 @@ pub(crate) struct State {
     /// id of the tablet's table.
     pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
+    pub(crate) early: EarlyChunks,
     pub(crate) mechanisms: Mechanisms,
     /// Without locks: the snapshot and the read set, which the commit validates.
     pub(crate) read: OptimisticReads,
@@ -102,6 +104,18 @@ pub(super) struct Restorable {
 }
 
 impl State {
+    /// The write buffer, for a change of one key.
+    pub(super) fn writes_to(&mut self, key: &[u8]) -> &mut WriteBuffer {
+        self.early.on_write(key);
+        &mut self.writes
+    }
+
+    /// The write buffer, for undoing changes.
+    pub(super) fn writes_to_undo(&mut self) -> &mut WriteBuffer {
+        self.early.on_undo();
+        &mut self.writes
+    }
+
     pub(super) fn is_restorable(&self) -> bool {
         self.restorable.as_ref().is_some_and(|it| !it.is_disabled)
     }

@@ -13,6 +13,7 @@
 //! leaders. Its `log.rs` applies the log entries, except that `tablet::apply` applies those of
 //! one-phase commit.
 
+mod entry_size;
 pub(super) mod gateway;
 pub(super) mod one_entry;
 pub(super) mod one_phase;

@@ -52,7 +52,7 @@ use super::commit::two_phase::participant::{InDoubt, Outcomes, Participant};
 use super::locks::{Claim, WaitPolicy};
 use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
-use crate::api::{Columns, LockEpoch, LockMode, Mutation, Result, TxnId, TxnMeta};
+use crate::api::{AsMutation, Columns, LockEpoch, LockMode, Mutation, Result, TxnId, TxnMeta};
 use crate::sync::lock;
 
 /// How often [`Leader::await_outcomes`] looks at the holders.
@@ -69,6 +69,9 @@ pub(crate) struct Leader {
     pub(crate) coordinator: CoordinatorDriver,
     pub(crate) unlogged_outcomes: UnloggedOutcomes,
     pub(crate) deliveries: Deliveries,
+    /// The transactions that have retracted their early chunks. A later leader need not know them, because
+    /// it refuses the lock epoch that those chunks name.
+    pub(crate) retracted: Mutex<BTreeSet<TxnId>>,
     /// Used only in the system tablet, by [`super::tablet::catalog`].
     pub(crate) catalog_leases: Mutex<CatalogLeases>,
     /// Used only in the system tablet, by the [oracle](super::timestamp_policy::oracle).
@@ -105,6 +108,7 @@ impl Leader {
             coordinator: CoordinatorDriver::default(),
             unlogged_outcomes: UnloggedOutcomes::default(),
             deliveries: Deliveries::default(),
+            retracted: Mutex::default(),
             catalog_leases: CatalogLeases { grants: Grants::inherited(prior_max), writer: None }
                 .into(),
             last_issued: prior_max.into(),

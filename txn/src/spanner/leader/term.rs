@@ -17,16 +17,8 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often `Term::reserve` checks the leader lease while it waits.
 const LEASE_POLL: Duration = Duration::from_millis(5);
 
-/// The most bytes of writes in one log entry.
-const MAX_ENTRY_BYTES: usize = 60 << 20;
-
 /// A command that was handed to Raft, which may have refused it already.
 pub(crate) type Proposal = Result<Submitted, ProposeError>;
-
-pub(crate) fn check_entry_size(size: usize) -> Result<()> {
-    let limit = MAX_ENTRY_BYTES;
-    if size > limit { Err(TxnError::TooLarge { size, limit }) } else { Ok(()) }
-}
 
 /// One Raft term in which this replica is the leader.
 #[derive(Debug)]

@@ -27,7 +27,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::state::State;
-use crate::api::{Mutation, ReadSet, Result, TxnError, decode, encode};
+use crate::api::{AsMutation, MutationRef, ReadSet, Result, TxnError, decode, encode};
 use crate::spanner::command::Outcome;
 use crate::spanner::ownership::Ownership;
 
@@ -36,17 +36,17 @@ use crate::spanner::ownership::Ownership;
 const FEW: usize = 32;
 
 /// A transaction's writes in one tablet, with their timestamp and schema versions.
-pub(crate) struct Change<'c> {
+pub(crate) struct Change<'c, M> {
     pub(crate) at: Timestamp,
     pub(crate) schema: &'c [(u64, u64)],
-    pub(crate) mutations: &'c [Mutation],
+    pub(crate) mutations: &'c [M],
 }
 
 /// Checks a change that was computed from `reads`. The inner error is a refusal, the outer an I/O
 /// error.
 pub(crate) fn validate(
     state: &State,
-    change: &Change<'_>,
+    change: &Change<'_, impl AsMutation>,
     reads: &ReadSet,
     view: &DataSnapshot,
 ) -> Result<Outcome, StorageError> {
@@ -55,7 +55,7 @@ pub(crate) fn validate(
     if state.retired {
         return Ok(Err(TxnError::NoSuchTablet { tablet: state.descriptor.id }));
     }
-    let covered = mutations.iter().all(|m| range.contains(m.key()))
+    let covered = mutations.iter().all(|m| range.contains(m.as_mutation().key()))
         && reads.keys.iter().all(|(key, _)| range.contains(key))
         && reads.ranges.iter().all(|read| range.contains_range(read));
     if !covered {
@@ -95,10 +95,10 @@ pub(crate) fn validate(
         return Ok(Ok(at));
     }
     for mutation in mutations {
-        if let Mutation::Insert { key, .. } = mutation
+        if let MutationRef::Insert { key, .. } = mutation.as_mutation()
             && before(key)?.is_some()
         {
-            return Ok(Err(TxnError::DuplicateKey { key: key.clone() }));
+            return Ok(Err(TxnError::DuplicateKey { key: key.to_vec() }));
         }
     }
     Ok(Ok(at))
@@ -106,8 +106,8 @@ pub(crate) fn validate(
 
 /// Whether `view` has no version of any key from the smallest to the largest key of `mutations`.
 /// This is typical of a bulk load.
-fn are_all_new(mutations: &[Mutation], view: &DataSnapshot) -> Result<bool, StorageError> {
-    let keys = || mutations.iter().map(Mutation::key);
+fn are_all_new(mutations: &[impl AsMutation], view: &DataSnapshot) -> Result<bool, StorageError> {
+    let keys = || mutations.iter().map(|it| it.as_mutation().key());
     let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(true) };
     Ok(view.first_key(&KeyRange::new(first, KeyRange::point(last).end))?.is_none())
 }
@@ -130,7 +130,7 @@ impl Apply<'_> {
         &self,
         at: Timestamp,
         schema: &[(u64, u64)],
-        mutations: &[Mutation],
+        mutations: &[impl AsMutation],
     ) -> Result<Outcome, StorageError> {
         validate(self.state, &Change { at, schema, mutations }, &ReadSet::default(), self.view)
     }
@@ -141,11 +141,12 @@ impl Apply<'_> {
         &mut self,
         at: Timestamp,
         schema: Vec<(u64, u64)>,
-        mutations: Vec<Mutation>,
+        mutations: Vec<impl AsMutation>,
     ) {
         let foreign = self.ownership.foreign(&self.state.descriptor);
-        let is_own = |it: &Mutation| !foreign.iter().any(|part| part.contains(it.key()));
-        for mutation in mutations.into_iter().filter(is_own) {
+        let mutations = mutations.iter().map(AsMutation::as_mutation);
+        self.batch.reserve(mutations.len(), mutations.clone().map(MutationRef::bytes).sum());
+        for mutation in mutations.filter(|it| !foreign.iter().any(|part| part.contains(it.key()))) {
             mutation.write(at, self.batch);
         }
         for (table, version) in schema {
@@ -182,6 +183,7 @@ mod tests {
     use meridian_truetime::{CostModel, Env, World};
 
     use super::*;
+    use crate::api::Mutation;
     use crate::tablets::map::system_tablet;
 
     const KEY: &[u8] = b"k";

@@ -29,7 +29,7 @@ pub(crate) struct Site {
 /// The kinds of move that may apply to a group. Repairs are always allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Freedom {
-    /// Only repairs, because the group was placed manually.
+    /// Only repairs, because the group was placed manually or is being loaded.
     Pinned,
     /// Repairs and corrections. This applies to the system tablet and Calvin's sequencers, whose
     /// replicas do not count towards a node's load.

@@ -130,7 +130,11 @@ fn what_is_written_crosses_no_link_twice() {
         let before = all_sent();
         let txn = begin(&node);
         for k in [LEFT, RIGHT] {
-            txn.put(key(k), vec![0; usize::try_from(SIZE).expect("small")]);
+            // Random bytes, because staged writes are compressed.
+            txn.put(
+                key(k),
+                (0..SIZE / 8).flat_map(|_| node.env().random().to_le_bytes()).collect(),
+            );
         }
         txn.commit().await.expect("nobody else is about");
         rest(&node, 1_000).await;

@@ -10,10 +10,11 @@ use crate::api::{
 };
 use crate::failpoints;
 use crate::spanner::command::{Command, Outcome};
+use crate::spanner::commit::entry_size::check_entry_size;
 use crate::spanner::commit::two_phase::messages::Writes;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::locks::wait_policy;
-use crate::spanner::leader::term::{Proposal, check_entry_size};
+use crate::spanner::leader::term::Proposal;
 use crate::spanner::locks::Claim;
 use crate::spanner::optimistic::ReadCheck;
 use crate::spanner::tablet::context::TabletContext;

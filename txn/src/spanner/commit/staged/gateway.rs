@@ -5,27 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use futures::stream::{self, StreamExt, TryStreamExt};
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{Direction, KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use tokio::sync::Semaphore;
 
 use super::chunks::{Staged, cut, is_large};
+use super::early::{self, Prefix};
+use super::sender::{MAX_IN_FLIGHT, Sender, check_key};
 use crate::api::{Mutation, OwnWrites, Result, Spilled, TxnError};
 use crate::gateway::retry::{MIN_BACKOFF, RETRY_TIMEOUT, Retry};
 use crate::gateway::rpc::Effect;
 use crate::gateway::tablet_map::tablet_of;
 use crate::gateway::transaction::{Transaction, locking};
 use crate::spanner::commit::rpc;
-use crate::spanner::requests::{Chunk, Request};
-
-/// The most chunks in flight to one tablet.
-const MAX_IN_FLIGHT: usize = 4;
-
-/// The most bytes of one transaction in flight to all tablets, unless a single chunk is larger.
-/// More would only queue in the network and miss their deadlines.
-const WINDOW: u32 = 4 << 20;
+use crate::spanner::requests::Request;
 
 /// The longest that the gateway waits after a commit for the tablets to apply the staged chunks.
 /// Reads of those keys block until then, so returning earlier would stall the client's next read.
@@ -34,17 +27,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_mins(2);
 /// A transaction's writes in one tablet: either inline with the commit request, or staged before
 /// it.
 pub(crate) type TabletWrites = (Vec<Mutation>, Option<Staged>);
-
-/// The longest key that a transaction can write. A prepare entry must fit into one message, and may
-/// contain the same key three times in addition to the transaction's locks.
-const MAX_KEY_BYTES: usize = 12 << 20;
-
-fn check_key(mutation: &Mutation) -> Result<()> {
-    match mutation.key().len() {
-        ..=MAX_KEY_BYTES => Ok(()),
-        size => Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES }),
-    }
-}
 
 /// The range from the key of `first` to the key of `last`, inclusive.
 fn span(first: &Mutation, last: &Mutation) -> KeyRange {
@@ -183,43 +165,47 @@ pub(crate) async fn divide_and_stage(
     writes: OwnWrites,
 ) -> Result<BTreeMap<TabletId, TabletWrites>> {
     let parts = divide_and_lock(txn, writes).await?;
-    let (max_inline, window) = (max_inline(txn, parts.len()), &Semaphore::new(WINDOW as usize));
-    let sends = parts.into_iter().map(|(tablet, share)| async move {
-        let Some(span) = share.staged_span(max_inline) else {
-            return Ok::<_, TxnError>((tablet, (share.in_memory, None)));
-        };
-        let staged = match &share.spilled {
-            Some((spilled, _)) => {
-                let changes = spilled.scan(&span, Direction::Forward)?;
-                stage(txn, tablet, (span, changes), window).await?
-            }
-            None => stage(txn, tablet, (span, share.in_memory.into_iter().map(Ok)), window).await?,
-        };
-        Ok((tablet, (Vec::new(), Some(staged))))
+    // A share that is read from the scratch file can continue behind its early chunks.
+    let continues = |tablet, sent: &KeyRange| {
+        let spilled = parts.get(&tablet).and_then(|share| share.spilled.as_ref());
+        spilled.is_some_and(|(_, span)| sent.contains(&span.start) && sent.end <= span.end)
+    };
+    let mut prefixes = early::finish(txn, continues).await?;
+    let (max_inline, sender) =
+        (max_inline(txn, parts.len()), &Sender::new(txn.id(), txn.node.chunk_bytes, false));
+    let sends = parts.into_iter().map(|(tablet, share)| {
+        let prefix = prefixes.remove(&tablet);
+        async move {
+            let Some(span) = share.staged_span(max_inline) else {
+                return Ok::<_, TxnError>((tablet, (share.in_memory, None)));
+            };
+            let chunks = Box::pin(stage(txn, sender, tablet, share, prefix)).await?;
+            Ok((tablet, (Vec::new(), Some(Staged { chunks, span }))))
+        }
     });
     Ok(try_join_all(sends).await?.into_iter().collect())
 }
 
+/// Sends the writes of a share that its early chunks lack, and returns the number of all its chunks.
 async fn stage(
     txn: &Transaction,
+    sender: &Sender,
     tablet: TabletId,
-    (span, changes): (KeyRange, impl Iterator<Item = Result<Mutation>> + Send),
-    window: &Semaphore,
-) -> Result<Staged> {
-    let held = txn.held.get(tablet).ok_or(TxnError::Conflict)?;
-
-    let chunks = stream::iter((0_u64..).zip(cut(changes, txn.node.chunk_bytes)));
-    let sends = chunks.map(|(number, mutations)| async move {
-        let mutations = mutations?;
-        mutations.iter().try_for_each(check_key)?;
-        let size: usize = mutations.iter().map(Mutation::size).sum();
-        let _room = window.acquire_many(u32::try_from(size).unwrap_or(WINDOW).min(WINDOW)).await;
-        let request = Request::StageChunk(Chunk { tablet, txn: txn.id(), held, number, mutations });
-        txn.ask::<()>(tablet, request, Effect::Repeatable).await
-    });
-    let sent = sends.buffer_unordered(MAX_IN_FLIGHT);
-    let chunks = sent.try_fold(0, |sent, _| async move { Ok(sent + 1) }).await?;
-    Ok(Staged { chunks, span })
+    share: Share,
+    prefix: Option<Prefix>,
+) -> Result<u64> {
+    let to = (tablet, txn.held.get(tablet).ok_or(TxnError::Conflict)?);
+    let ask =
+        |request| async move { txn.ask::<()>(tablet, request, Effect::Repeatable).await.map(drop) };
+    let Some((spilled, span)) = share.spilled else {
+        return sender.send(to, 0, share.in_memory.into_iter().map(Ok), ask).await;
+    };
+    let (first, rest) = match prefix {
+        Some(Prefix { range, chunks }) => (chunks, span.without(&range).pop()),
+        None => (0, Some(span)),
+    };
+    let Some(rest) = rest else { return Ok(first) };
+    sender.send(to, first, spilled.scan(&rest, Direction::Forward)?, ask).await
 }
 
 /// Waits until these tablets have applied all staged chunks, or until the timeout.

@@ -5,10 +5,13 @@ use meridian_storage::StorageError;
 use meridian_truetime::Timestamp;
 
 use super::chunks::Staged;
-use crate::api::{Mutation, Result, TxnError, TxnId};
+use super::packed::Packed;
+use crate::api::{Result, TxnError, TxnId};
 use crate::spanner::command::Outcome;
 use crate::spanner::tablet::apply::Apply;
 use crate::spanner::tablet::state::{State, chunk_record, prepared_record};
+
+const DECODED: &str = "the leader has decoded the chunk before it logged it";
 
 /// Validates a chunk as if it were written at the timestamp `min`, and stores it unless it is a
 /// duplicate.
@@ -17,7 +20,7 @@ pub(crate) fn stage(
     txn: TxnId,
     number: u64,
     min: Timestamp,
-    mutations: &[Mutation],
+    chunk: &Packed,
 ) -> Result<Outcome, StorageError> {
     let name = chunk_record(apply.id, txn, number);
     // Ignore a late duplicate for a prepared transaction. The original chunk may already be applied
@@ -25,19 +28,23 @@ pub(crate) fn stage(
     if is_prepared(apply, txn)? || apply.view.record(&name)?.is_some() {
         return Ok(Ok(min));
     }
-    let outcome = apply.validate(min, &[], mutations)?;
+    let unpacked = chunk.unpack().expect(DECODED);
+    let outcome = apply.validate(min, &[], &unpacked.mutations().expect(DECODED))?;
     if outcome.is_ok() {
         let stored = apply.state.staged.entry(txn).or_default();
         stored.chunks += 1;
         stored.end = stored.end.max(number + 1);
-        apply.put(name, &mutations);
+        apply.batch.put_record(name, chunk.record());
     }
     Ok(outcome)
 }
 
-/// Checks that all staged chunks of a transaction are stored, and still lie within the tablet.
+/// Checks that the tablet stores exactly the staged chunks of a transaction, and still contains their keys.
 pub(crate) fn check_complete(state: &State, txn: TxnId, staged: Option<&Staged>) -> Result<()> {
-    let Some(staged) = staged else { return Ok(()) };
+    let Some(staged) = staged else {
+        // A change of leaders can lose the entry that retracts early chunks. The commit would apply them.
+        return if state.staged.contains_key(&txn) { Err(TxnError::Conflict) } else { Ok(()) };
+    };
     if !state.descriptor.range.contains_range(&staged.span) {
         return Err(state.moved());
     }
@@ -57,8 +64,9 @@ pub(crate) fn apply_next_chunk(
     if is_last {
         apply.state.staged.remove(&txn);
     }
-    let mutations = apply.get(&name)?.expect("a prepared transaction has all its chunks");
-    apply.write(at, Vec::new(), mutations);
+    let chunk = apply.view.record(&name)?.expect("a prepared transaction has all its chunks");
+    let chunk = Packed::from_record(chunk);
+    apply.write(at, Vec::new(), chunk.unpack().expect(DECODED).mutations().expect(DECODED));
     apply.batch.delete_record(name);
     Ok(is_last)
 }
@@ -87,4 +95,24 @@ pub(crate) fn discard(apply: &mut Apply<'_>, txn: TxnId) {
 
 fn is_prepared(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
     Ok(apply.view.record(&prepared_record(apply.id, txn))?.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_storage::NodeId;
+
+    use super::*;
+    use crate::spanner::commit::staged::chunks::StoredChunks;
+    use crate::tablets::map::system_tablet;
+
+    #[test]
+    fn a_transaction_with_chunks_that_it_does_not_name_is_refused() {
+        let txn = |number| TxnId { gateway: NodeId::new(1), number };
+        let mut state = State::new(system_tablet(vec![NodeId::new(1)]));
+        state.staged.insert(txn(1), StoredChunks { chunks: 1, end: 1, written: 0 });
+        assert_eq!(
+            [1, 2].map(|it| check_complete(&state, txn(it), None)),
+            [Err(TxnError::Conflict), Ok(())]
+        );
+    }
 }

@@ -3,8 +3,8 @@
 //! Normally a tablet's writes travel with its prepare or commit request, and are one log entry. An
 //! entry of a hundred megabytes would delay all others on its node, take longer to replicate than
 //! the leader lease lasts, and need several times its size in memory. Writes that total more than
-//! [`chunks::CHUNK_BYTES`] are therefore *staged*: sent in chunks after the client's COMMIT and
-//! before any vote. Their *span* is the range from the first key written in the tablet to the last.
+//! [`chunks::CHUNK_BYTES`] are therefore *staged*: sent in chunks before any vote, after the
+//! client's COMMIT or [during a bulk load](early). Their *span* is the range from the first key written in the tablet to the last.
 //!
 //! ```text
 //!   gateway             a tablet's log
@@ -40,13 +40,16 @@
 //!
 //! * The gateway holds all writes until the commit, in memory or in a scratch file, because the
 //!   transaction may read them.
-//! * Each replica writes a row three times: into its log, into the chunk's record, and as a row.
+//! * Each replica writes a [compressed](packed) chunk twice, into its log and as a record, before it writes the rows.
 //! * The lock on the span also covers the keys between the written ones.
 //! * If a participant has too many locks to log, its vote expires with its leader lease, as
 //!   ordinary votes do.
 //! * A read of the span may time out while the chunks are applied.
 
 pub(crate) mod chunks;
+pub(crate) mod early;
 pub(crate) mod gateway;
 pub(crate) mod leader;
 pub(crate) mod log;
+pub(crate) mod packed;
+mod sender;

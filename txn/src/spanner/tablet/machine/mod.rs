@@ -26,6 +26,7 @@ use super::state::{
 };
 use crate::api::{Result, TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
+use crate::spanner::commit::staged::packed::Packed;
 use crate::spanner::commit::two_phase::participant::Outcomes;
 use crate::spanner::commit::{one_entry, parallel, staged, two_phase};
 use crate::spanner::ownership::Ownership;
@@ -380,8 +381,12 @@ fn apply_commit(apply: &mut Apply<'_>, command: Command) -> Result<Outcome, Stor
             return one_entry::log::decide(apply, decided, schema, mutations, carried);
         }
         Command::Recall { participant, term } => one_entry::log::recall(apply, participant, term)?,
-        Command::StageChunk { txn, number, min, mutations } => {
-            return staged::log::stage(apply, txn, number, min, &mutations);
+        Command::StagePlainChunk { txn, number, min, mutations } => {
+            let chunk = Packed::plain(&mutations).expect("a chunk can be encoded");
+            return staged::log::stage(apply, txn, number, min, &chunk);
+        }
+        Command::StageChunk { txn, number, min, chunk } => {
+            return staged::log::stage(apply, txn, number, min, &chunk);
         }
         Command::Discard { txns } => staged::log::discard_unprepared(apply, txns)?,
         other => return Ok(Err(TxnError::Internal(format!("unexpected entry: {other:?}")))),
