@@ -1,10 +1,14 @@
-//! Tells the program which commit it was built from.
+//! Tells the program which commit it was built from, and aligns its code for huge pages.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
+        // See `src/huge_pages.rs`.
+        println!("cargo::rustc-link-arg-bins=-Wl,-z,max-page-size=0x200000");
+    }
     // It changes with every commit. Without it, this isn't a clone.
     let log = "../.git/logs/HEAD";
     if Path::new(log).exists() {

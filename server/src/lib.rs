@@ -7,8 +7,11 @@ pub mod cli;
 pub mod commands;
 mod compat;
 mod concurrency_args;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub mod huge_pages;
 mod parallel;
 mod table;
+pub mod thread_cache;
 
 #[doc(hidden)]
 pub use compat::*;

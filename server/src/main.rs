@@ -20,14 +20,15 @@ use meridian_server::commands::setup::{add, init};
 use meridian_server::commands::sim::{self, SimArgs, SimOptions};
 use meridian_server::commands::workload::{self, WorkloadCommand};
 use meridian_server::commands::{demo, recover, start, status};
+use meridian_server::thread_cache::CachingAllocator;
 use meridian_server_node::process::config::StartConfig;
 use meridian_truetime::threads;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
 
-/// With glibc's allocator, statements take a sixth more CPU time, and loading a quarter more.
+/// mimalloc. With glibc's allocator, statements take a sixth more CPU time, and loading a quarter more.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: CachingAllocator = CachingAllocator::GLOBAL;
 
 fn main() -> ExitCode {
     match run_command(Invocation::parse()) {
@@ -200,6 +201,8 @@ fn run_one_real(args: OneArgs) -> Result<(), Failure> {
 
 /// Runs a server to its end.
 fn serve<T, F: Future<Output = T>>(run: impl FnOnce(Handle) -> F) -> Result<T, Failure> {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    meridian_server::huge_pages::request();
     // What queries compute keeps nothing else waiting: neither heartbeats nor other sessions.
     let computing = runtime("query")?;
     let runtime = threads::runtime("node", meridian_sql::STACK)
