@@ -16,7 +16,7 @@ from pathlib import Path
 
 import clusters
 from clusters import BenchmarkError, Cluster
-from report import Sample, table
+from report import Sample, series, table
 from workloads import Driver, Options, Row, Workloads
 
 SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Meridian+TLS", "Calvin")
@@ -39,6 +39,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=positive, default=3, help="runs of each row (3)")
     parser.add_argument("--only", nargs="+", metavar="TEXT", help="rows whose names contain these")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    parser.add_argument(
+        "--sustained",
+        type=positive,
+        metavar="RUNS",
+        help="run each row so many times on one cluster, and list every run",
+    )
     return parser.parse_args()
 
 
@@ -72,12 +78,12 @@ def start(
     return clusters.meridian(folder, binary, protocol, tls=tls, read_committed=read_committed)
 
 
-def run_system(name: str, binary: Path, rows: list[Row]) -> dict[str, Sample]:
+def run_system(name: str, binary: Path, rows: list[Row]) -> list[tuple[str, Sample]]:
     """Runs each group of rows that share their data and isolation level on a new cluster."""
     groups: dict[tuple[object, bool], list[Row]] = {}
     for row in rows:
         groups.setdefault((row.load, row.is_read_committed), []).append(row)
-    samples = {}
+    samples = []
     for (_, read_committed), group in groups.items():
         with (
             tempfile.TemporaryDirectory() as folder,
@@ -90,8 +96,9 @@ def run_system(name: str, binary: Path, rows: list[Row]) -> dict[str, Sample]:
                 if name.startswith("Meridian") and not row.is_load:
                     time.sleep(max(balanced_at - time.monotonic(), 0))
                 drive = row.drive_etcd if name == "etcd" and row.drive_etcd else row.drive
-                samples[row.name] = measure(cluster, drive)
-                print(f"{name}, {row.name}: {samples[row.name]}", file=sys.stderr)
+                sample = measure(cluster, drive)
+                samples.append((row.name, sample))
+                print(f"{name}, {row.name}: {sample}", file=sys.stderr)
     return samples
 
 
@@ -121,10 +128,16 @@ def main() -> None:
         raise BenchmarkError("--only matches no row")
     systems = [system for system in given.systems if rows_of(system, rows)]
     check_tools(binary, systems, rows)
+    if given.sustained:
+        for system in systems:
+            for own in rows_of(system, rows):
+                samples = run_system(system, binary, [own] * given.sustained)
+                print(f"{system}, {own.name}\n\n{series([sample for _, sample in samples])}\n")
+        return
     results: dict[str, dict[str, list[Sample]]] = {row.name: {} for row in rows}
     for _ in range(given.rounds):
         for system in systems:
-            for row, sample in run_system(system, binary, rows_of(system, rows)).items():
+            for row, sample in run_system(system, binary, rows_of(system, rows)):
                 results[row].setdefault(system, []).append(sample)
     print(f"{given.rounds} rounds of {given.seconds} s, {os.cpu_count()} cores\n\n{table(results)}")
 

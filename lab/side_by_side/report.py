@@ -45,3 +45,13 @@ def table(results: dict[str, dict[str, list[Sample]]]) -> str:
             ]
             lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines)
+
+
+def series(samples: list[Sample]) -> str:
+    """Consecutive runs on one cluster, as a Markdown table."""
+    lines = ["| run | per second | CPU ms | peak MB |", "|--:|--:|--:|--:|"]
+    lines += [
+        f"| {number} | {sample.per_second:,.0f} | {sample.cpu_ms:.3g} | {sample.memory_bytes / 1e6:.0f} |"
+        for number, sample in enumerate(samples, 1)
+    ]
+    return "\n".join(lines)
