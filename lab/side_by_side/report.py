@@ -50,8 +50,7 @@ def table(results: dict[str, dict[str, list[Sample]]]) -> str:
 def series(samples: list[Sample]) -> str:
     """Consecutive runs on one cluster, as a Markdown table."""
     lines = ["| run | per second | CPU ms | peak MB |", "|--:|--:|--:|--:|"]
-    lines += [
-        f"| {number} | {sample.per_second:,.0f} | {sample.cpu_ms:.3g} | {sample.memory_bytes / 1e6:.0f} |"
-        for number, sample in enumerate(samples, 1)
-    ]
+    for number, sample in enumerate(samples, 1):
+        peak = sample.memory_bytes / 1e6
+        lines.append(f"| {number} | {sample.per_second:,.0f} | {sample.cpu_ms:.3g} | {peak:.0f} |")
     return "\n".join(lines)
