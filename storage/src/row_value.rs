@@ -147,6 +147,39 @@ impl<'a> Reader<'a> {
     /// If the column is malformed.
     #[inline]
     pub fn column(&mut self) -> Result<Option<(u32, Stored<'a>)>, ValueError> {
+        let Some(kind) = self.tag()? else { return Ok(None) };
+        let id = self.id;
+        self.value(kind, |value| Some((id, value)))
+    }
+
+    /// Skips to the column `id`, and passes its value to `read`. Returns `None` if the column is NULL. The
+    /// ids of successive calls must ascend. A scan is faster with this than with [`Self::column`], whose
+    /// results it would have to move.
+    ///
+    /// # Errors
+    /// If that column or an earlier one is malformed.
+    #[inline]
+    pub fn with_column<T>(
+        &mut self,
+        id: u32,
+        read: impl FnOnce(Stored<'a>) -> T,
+    ) -> Result<Option<T>, ValueError> {
+        loop {
+            let before = (self.bytes, self.id);
+            match self.tag()? {
+                Some(kind) if self.id < id => self.value(kind, |_| ())?,
+                Some(kind) if self.id == id => return self.value(kind, read).map(Some),
+                _ => {
+                    (self.bytes, self.id) = before;
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    /// Reads the next column's tag, sets `self.id`, and returns the kind of the value.
+    #[inline]
+    fn tag(&mut self) -> Result<Option<u8>, ValueError> {
         if self.bytes.is_empty() {
             return Ok(None);
         }
@@ -154,22 +187,26 @@ impl<'a> Reader<'a> {
         let delta = u32::try_from(tag >> KIND_BITS).ok().filter(|delta| *delta > 0);
         self.id = delta.and_then(|delta| self.id.checked_add(delta)).ok_or(Malformed)?;
         let [low, ..] = tag.to_le_bytes();
-        let value = match low & KIND_MASK {
-            VARINT => Stored::Int(unzigzag(self.varint()?)),
-            FIXED4 => Stored::Fixed4(self.array()?),
-            FIXED8 => Stored::Fixed8(self.array()?),
-            FIXED16 => Stored::Fixed16(self.array()?),
+        Ok(Some(low & KIND_MASK))
+    }
+
+    #[inline]
+    fn value<T>(&mut self, kind: u8, read: impl FnOnce(Stored<'a>) -> T) -> Result<T, ValueError> {
+        Ok(match kind {
+            VARINT => read(Stored::Int(unzigzag(self.varint()?))),
+            FIXED4 => read(Stored::Fixed4(self.array()?)),
+            FIXED8 => read(Stored::Fixed8(self.array()?)),
+            FIXED16 => read(Stored::Fixed16(self.array()?)),
             BYTES => {
                 let length = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
                 let (taken, rest) = self.bytes.split_at_checked(length).ok_or(Malformed)?;
                 self.bytes = rest;
-                Stored::Bytes(taken)
+                read(Stored::Bytes(taken))
             }
-            FALSE => Stored::Bool(false),
-            TRUE => Stored::Bool(true),
+            FALSE => read(Stored::Bool(false)),
+            TRUE => read(Stored::Bool(true)),
             _ => return Err(Malformed),
-        };
-        Ok(Some((self.id, value)))
+        })
     }
 
     #[inline]
@@ -220,6 +257,23 @@ mod tests {
             let mut reader = Reader::new(&bytes).expect("a version");
             prop_assert_eq!(reader.column(), Ok(Some((id, Stored::Int(value)))));
             prop_assert_eq!(reader.column(), Ok(None));
+        }
+
+        #[test]
+        fn wanted_columns_are_found_among_the_others(
+            stored in proptest::collection::btree_map(1..24_u32, any::<i64>(), 0..12),
+            wanted in proptest::collection::btree_set(1..24_u32, 0..12),
+        ) {
+            let value = |it: &i64| if it % 2 == 0 { Stored::Int(*it) } else { Stored::Bytes(b"abc") };
+            let mut writer = Writer::with_capacity(8);
+            for (id, number) in &stored {
+                writer.put(*id, value(number));
+            }
+            let bytes = writer.finish();
+            let mut reader = Reader::new(&bytes).expect("a version");
+            for id in wanted {
+                prop_assert_eq!(reader.with_column(id, |it| it), Ok(stored.get(&id).map(value)));
+            }
         }
 
         #[test]

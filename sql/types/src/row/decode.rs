@@ -117,17 +117,15 @@ impl RowDecoder {
 
     fn read_value(&mut self, value: &[u8]) -> Result<(), SqlError> {
         let mut reader = Reader::new(value)?;
-        let mut stored = reader.column()?;
         for (id, slot) in &self.value {
-            while stored.is_some_and(|(found, _)| found < *id) {
-                stored = reader.column()?;
-            }
             let builder = &mut self.builders[*slot];
-            let held = self.held[*slot].take();
-            match (stored, held) {
-                (Some((found, column)), _) if found == *id => builder.append_stored(column)?,
-                (_, Some(key)) => builder.append_key(key)?,
-                _ => builder.append_null(),
+            // `read_key` replaces a held value for each row, so one that is left over does no harm.
+            match reader.with_column(*id, |column| builder.append_stored(column))? {
+                Some(appended) => appended?,
+                None => match self.held[*slot].take() {
+                    Some(key) => builder.append_key(key)?,
+                    None => builder.append_null(),
+                },
             }
         }
         Ok(())
