@@ -91,7 +91,8 @@ impl WriteBuffer {
     /// it. A read error also gives `None`, and is recorded in `self.failure`.
     fn spilled_change(&mut self, key: &[u8]) -> Option<Mutation> {
         let spilled = &self.spilled.as_ref()?.spilled;
-        if self.gap.as_ref().is_some_and(|gap| gap.contains(key)) || self.recent(key).is_some() {
+        let is_in_gap = self.gap.as_ref().is_some_and(|gap| gap.contains(key));
+        if is_in_gap || !spilled.keys.may_contain(key) || self.recent(key).is_some() {
             return None;
         }
         let next = spilled.first_from(key).map_err(|error| self.failure = Some(error)).ok()?;
@@ -139,9 +140,7 @@ impl WriteBuffer {
             return rows.into_iter().try_for_each(|(key, value)| self.insert(key, value));
         };
         (self.count, self.gap) = (self.count + rows.len() as u64, None);
-        let written =
-            spilled.write(rows.into_iter().map(|(key, value)| Mutation::Insert { key, value }));
-        self.failure = self.failure.take().or(written.err());
+        self.failure = self.failure.take().or(spilled.write_run(rows).err());
         Ok(())
     }
 
@@ -361,7 +360,7 @@ mod tests {
             };
             assert_eq!(step(&mut spilling), step(&mut model));
             if action == 6 {
-                spilling.spill(data, usize::MAX).expect("spilled");
+                spilling.spill(data, 1 << 20).expect("spilled");
                 assert_eq!(spilling.size(), 0);
             }
             let own = spilling.own_writes();

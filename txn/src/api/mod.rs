@@ -11,6 +11,7 @@ mod commit;
 mod concurrency;
 mod data;
 mod error;
+mod key_filter;
 mod lock_mode;
 mod locks;
 mod procedures;

@@ -15,6 +15,7 @@ use serde_bytes::Bytes;
 
 use super::data::Mutation;
 use super::error::{Result, TxnError};
+use super::key_filter::KeyFilter;
 
 const INSERT: u8 = 0;
 const PUT: u8 = 1;
@@ -76,6 +77,7 @@ pub(crate) struct Spilled {
     /// Declared before `file`, so that it is dropped first.
     view: DataSnapshot,
     file: Arc<Scratch>,
+    pub(super) keys: KeyFilter,
     /// How many bytes of spilled changes one read may load into memory.
     pub(super) read_limit: usize,
 }
@@ -103,6 +105,9 @@ impl Spilled {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Mutation>> {
+        if !self.keys.may_contain(key) {
+            return Ok(None);
+        }
         Ok(self.first_from(key)?.filter(|change| change.key() == key))
     }
 
@@ -145,13 +150,26 @@ pub(super) struct SpillWriter {
 
 impl SpillWriter {
     pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self> {
-        let spilled =
-            Spilled { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit };
+        let (view, keys) = (file.write(WriteBatch::new())?, KeyFilter::new(read_limit / 16));
+        let spilled = Spilled { view, file: Arc::new(file), keys, read_limit };
         Ok(Self { spilled, large_blocks: BTreeMap::new(), bytes: 0 })
     }
 
     /// Stores changes that are in key order, and replaces earlier ones of the same keys.
     pub(super) fn write(&mut self, changes: impl Iterator<Item = Mutation>) -> Result<()> {
+        let keys = self.spilled.keys.clone();
+        self.write_blocks(changes.inspect(|change| keys.add(change.key())))
+    }
+
+    /// Stores a part of a sorted load.
+    pub(super) fn write_run(&mut self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<()> {
+        if let Some(((first, _), (last, _))) = rows.first().zip(rows.last()) {
+            self.spilled.keys.add_range(first, last);
+        }
+        self.write_blocks(rows.into_iter().map(|(key, value)| Mutation::Insert { key, value }))
+    }
+
+    fn write_blocks(&mut self, changes: impl Iterator<Item = Mutation>) -> Result<()> {
         let (mut changes, mut group) = (changes.peekable(), Vec::new());
         while changes.peek().is_some() {
             let (mut batch, mut batch_bytes) = (WriteBatch::new(), 0);
@@ -228,7 +246,7 @@ mod tests {
             let storage =
                 Storage::open(world.node(1), disk, StorageOptions::default()).expect("it opens");
             let file = storage.data.scratch().expect("created").expect("a free slot");
-            test(SpillWriter::new(file, usize::MAX).expect("written"));
+            test(SpillWriter::new(file, 1 << 16).expect("written"));
         });
     }
 
@@ -244,6 +262,16 @@ mod tests {
                 writer.spilled.view.versions(&KeyRange::all()).expect("readable").count(),
                 30
             );
+        });
+    }
+
+    #[test]
+    fn keys_that_were_never_written_seldom_need_a_search_of_the_file() {
+        with_writer(|mut writer| {
+            let put = |key: u32| Mutation::Put { key: key.to_be_bytes().into(), value: Vec::new() };
+            writer.write((0..2_000).step_by(2).map(put)).expect("written");
+            let needs_search = |key: &u32| writer.spilled.keys.may_contain(&key.to_be_bytes());
+            assert!((1_000..1_010).contains(&(0..2_000).filter(needs_search).count()));
         });
     }
 
