@@ -55,10 +55,13 @@ struct List {
 }
 
 impl List {
+    #[inline]
     fn pop(&self, class: Class) -> Option<*mut u8> {
         let block = Some(self.first.get()).filter(|it| !it.is_null())?;
         // SAFETY: the list owns the block, and `push` has written the address.
-        self.first.set(unsafe { block.cast::<*mut u8>().read_unaligned() });
+        let next = unsafe { block.cast::<*mut u8>().read_unaligned() };
+        self.first.set(next);
+        prefetch(next);
         self.bytes.set(self.bytes.get() - class.size);
         Some(block)
     }
@@ -67,6 +70,7 @@ impl List {
     ///
     /// # Safety
     /// The caller must give up a block that mimalloc has allocated with the layout of this list's class.
+    #[inline]
     unsafe fn push(&self, block: *mut u8, class: Class) -> bool {
         let has_room = self.bytes.get() < LIST_BYTES;
         if has_room {
@@ -76,6 +80,18 @@ impl List {
         }
         has_room
     }
+}
+
+/// Starts to load a block into the processor's cache, so that the next `pop` need not wait for it.
+#[inline]
+fn prefetch(block: *mut u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: every such processor has the instruction, which accepts any address.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch(block.cast(), std::arch::x86_64::_MM_HINT_T0);
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = block;
 }
 
 struct Lists([List; CLASSES]);
