@@ -52,7 +52,7 @@ pub async fn authenticate(
     let first = first
         .ok_or(Violation::malformed("client selected an invalid SASL authentication mechanism"))?;
     let env = wire.env();
-    let nonce = [env.random(), env.random(), env.random()].map(u64::to_be_bytes);
+    let nonce = [env.secret(), env.secret(), env.secret()].map(u64::to_be_bytes);
     let exchange = Exchange::begin(verifier, first, nonce.as_flattened())?;
     let last = ask(wire, Authentication::SASLContinue(exchange.challenge.clone().into())).await?;
     match exchange.finish(&last)? {
