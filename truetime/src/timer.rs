@@ -28,6 +28,8 @@ struct Queue {
     /// Deadlines in order; the number tells equal ones apart.
     waiting: BTreeMap<(Instant, u64), Waker>,
     next_id: u64,
+    /// When the thread will look at the queue without a notification, if ever.
+    wakes_at: Option<Instant>,
     closed: bool,
 }
 
@@ -69,6 +71,7 @@ impl Drop for Timer {
 
 #[expect(clippy::disallowed_methods, reason = "the real world's clock")]
 fn run(shared: &Weak<Shared>) {
+    let mut next_tick = None;
     while let Some(shared) = shared.upgrade() {
         let mut queue = shared.queue.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.closed {
@@ -80,11 +83,14 @@ fn run(shared: &Weak<Shared>) {
             if entry.key().0 > now {
                 break;
             }
+            next_tick = Some(entry.key().0 + TICK);
             due.push(entry.remove());
         }
         if due.is_empty() {
-            let next = queue.waiting.first_key_value().map(|(key, _)| key.0);
-            match next {
+            // Periodic tasks are about to ask for the next tick. Expecting it saves a notification.
+            let first = queue.waiting.first_key_value().map(|(key, _)| key.0);
+            queue.wakes_at = first.into_iter().chain(next_tick.filter(|at| *at > now)).min();
+            match queue.wakes_at {
                 Some(at) => drop(shared.changed.wait_timeout(queue, at - now)),
                 None => drop(shared.changed.wait(queue)),
             }
@@ -119,9 +125,8 @@ impl Future for Sleep {
             queue.next_id
         });
         let before = queue.waiting.insert((deadline, id), context.waker().clone());
-        let is_first =
-            queue.waiting.first_key_value().is_some_and(|(key, _)| *key == (deadline, id));
-        if is_first && before.is_none() {
+        if queue.wakes_at.is_none_or(|at| deadline < at) {
+            queue.wakes_at = Some(deadline);
             shared.changed.notify_one();
         }
         // A waker may be the last that holds a task, and that may hold a timer.
