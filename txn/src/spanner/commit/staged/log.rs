@@ -99,11 +99,50 @@ fn is_prepared(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
 
 #[cfg(test)]
 mod tests {
-    use meridian_storage::NodeId;
+    use std::sync::Arc;
+
+    use meridian_storage::{KeyRange, NodeId, SimulatedDisk, Storage, StorageOptions, WriteBatch};
+    use meridian_truetime::{CostModel, World};
 
     use super::*;
+    use crate::api::{Mutation, decode, encode};
+    use crate::spanner::command::Command;
     use crate::spanner::commit::staged::chunks::StoredChunks;
     use crate::tablets::map::system_tablet;
+
+    #[test]
+    fn a_chunk_in_a_released_log_becomes_rows() {
+        let (txn, at) = (TxnId { gateway: NodeId::new(1), number: 1 }, Timestamp::from_nanos(5));
+        let rows = vec![Mutation::Insert { key: b"k".to_vec(), value: b"v".to_vec() }];
+        // Storage formats 7 and 8 have the entry as the eleventh kind.
+        let entry = encode(&(10_u32, txn, 0_u64, at, rows)).expect("encoded");
+        let Ok(Command::StagePlainChunk { txn, number, min, mutations }) = decode(&entry) else {
+            panic!("the entry is not a chunk");
+        };
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let disk = Arc::new(SimulatedDisk::new());
+            let storage = Storage::open(world.node(1), disk, StorageOptions::default());
+            let data = storage.expect("it opens").data;
+            let mut state = State::new(system_tablet(vec![NodeId::new(1)]));
+            state.descriptor.range = KeyRange::all();
+            let (id, ownership) =
+                (state.descriptor.id, &crate::spanner::ownership::Ownership::default());
+            for is_committed in [false, true] {
+                let (view, mut batch) = (&data.snapshot().expect("readable"), WriteBatch::new());
+                let apply =
+                    &mut Apply { id, ownership, state: &mut state, view, batch: &mut batch };
+                if is_committed {
+                    assert!(apply_next_chunk(apply, txn, at).expect("readable"));
+                } else {
+                    let chunk = Packed::plain(&mutations).expect("encoded");
+                    assert!(stage(apply, txn, number, min, &chunk).expect("readable").is_ok());
+                }
+                data.commit(batch).expect("committed");
+                let row = data.snapshot().expect("readable").get(b"k", at).expect("readable");
+                assert_eq!(row.and_then(|it| it.value), is_committed.then(|| b"v".to_vec()));
+            }
+        });
+    }
 
     #[test]
     fn a_transaction_with_chunks_that_it_does_not_name_is_refused() {
