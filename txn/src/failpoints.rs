@@ -34,6 +34,7 @@ meridian_truetime::points! {
     COMMITS: "a gateway asks for a commit over several tablets",
     CONFIRMS: "a gateway asks whether locks are held that a transaction has only read under",
     STALE: "a replica serves a read in the past by itself",
+    CLOSED_TOGETHER: "an idle node closes a timestamp for all its tablets",
     LEASED: "a replica serves a read under a read lease",
     RELOCKED: "a transaction locks what it has read under a read lease",
     LOGS_VOTE: "a participant of a parallel commit has pinned its locks",

@@ -6,12 +6,12 @@
 //! hold for only one liveness *epoch* of the leader's node (`raft::liveness`).
 //!
 //! A leader *reserves* a timestamp by checking that its lease covers the timestamp, and recording
-//! that later leaders must stay above it. [`GroupLease::reserve`] is the only check of whether the
-//! lease may be used.
+//! that later leaders must stay above it. [`GroupLease::reserve`] checks whether the lease may
+//! be used, and a [`SharedReservation`] does so for idle groups.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::failpoints::Leader;
@@ -25,6 +25,7 @@ use super::liveness::{Epoch, Incarnation};
 use super::messages::Relinquished;
 use super::mutex::lock;
 use super::node_leases::NodeLeases;
+use super::shared_reservation::{SharedReservation, Supporters};
 use super::types::RaftTypes;
 
 /// Owns the lease state of one replica.
@@ -57,6 +58,8 @@ struct State {
     next_voters: Vec<NodeId>,
     /// As the leader: its term, and the node to which it is transferring leadership.
     transfer: Option<(u64, NodeId)>,
+    /// As the leader: the reservation that it has joined.
+    shared: Option<Arc<SharedReservation>>,
 }
 
 impl GroupLease {
@@ -64,12 +67,22 @@ impl GroupLease {
     /// supporting the parent's leader, and assigns only timestamps above the parent's.
     pub(super) fn new(group: TabletId, leases: Arc<NodeLeases>, parent: Option<&Self>) -> Self {
         let mut state = State::default();
-        if let Some(parent) = parent.map(|parent| lock(&parent.state)) {
+        if let Some(parent) = parent.map(Self::state) {
             state.binding = parent.binding;
             state.tenure.inherit(&parent.tenure);
         }
         let node = leases.detector.node;
         Self { group, node, leases, state: state.into(), support_order: ().into() }
+    }
+
+    /// Locks the state, and ends the shared reservation. Code that only reads other fields than `tenure`'s
+    /// highest timestamp may lock the mutex directly.
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.state);
+        if let Some(shared) = state.shared.take() {
+            state.tenure.raise(shared.end());
+        }
+        state
     }
 
     /// Makes this voter's support change in the order in which Raft handles heartbeats and vote
@@ -82,7 +95,7 @@ impl GroupLease {
 
     /// Changes this replica's lease state and the node's lease promises in one atomic step.
     fn update<T>(&self, change: impl FnOnce(&mut State, &mut Promises) -> T) -> T {
-        self.leases.with_made(|promises| change(&mut lock(&self.state), promises))
+        self.leases.with_made(|promises| change(&mut self.state(), promises))
     }
 
     /// Makes this voter support the lease of `leader`, whose node is in `epoch`.
@@ -159,7 +172,7 @@ impl GroupLease {
     /// Records that a leader has relinquished its lease, so its successor need not wait for the
     /// expiry.
     pub(super) fn on_relinquished(&self, notice: Relinquished) {
-        let mut state = lock(&self.state);
+        let mut state = self.state();
         state.binding.release(notice.leader, notice.term, notice.highest_reserved);
         state.relinquished = Some(notice);
     }
@@ -177,7 +190,7 @@ impl GroupLease {
         prior: PriorLeases,
         promise: Option<(Epoch, Promise)>,
     ) {
-        let mut state = lock(&self.state);
+        let mut state = self.state();
         match state.prior.0.cmp(&term) {
             Ordering::Less => state.prior = (term, prior),
             Ordering::Equal => state.prior.1 = state.prior.1.and(prior),
@@ -199,7 +212,7 @@ impl GroupLease {
         term: u64,
         epoch: Epoch,
     ) {
-        lock(&self.state).supporters.insert(voter, ((term, epoch), incarnation));
+        self.state().supporters.insert(voter, ((term, epoch), incarnation));
     }
 
     /// Waits until all earlier leases have expired, and lets the newly elected leader serve. The
@@ -209,7 +222,7 @@ impl GroupLease {
         // Send the node's heartbeats now, because they request the lease promises. A node that has
         // led no group so far has not requested any.
         detector.heartbeat_due.notify_one();
-        let (vote_term, reported) = lock(&self.state).prior;
+        let (vote_term, reported) = self.state().prior;
         let in_order = self.serialize_support().await;
         let (own, _) = self.withdraw_support(instance, self.node);
         drop(in_order);
@@ -218,7 +231,7 @@ impl GroupLease {
         self.leases.renew_own_promise();
         self.support_self(term);
         self.report_use(term, Timestamp::MIN);
-        lock(&self.state).tenure.begin(term, prior.taken)
+        self.state().tenure.begin(term, prior.taken)
     }
 
     fn support_self(&self, term: u64) {
@@ -263,8 +276,29 @@ impl GroupLease {
         at: Timestamp,
     ) -> Option<Timestamp> {
         let expiry = self.expiry(instance, term)?;
-        let is_valid = lock(&self.state).tenure.reserve(self.leases.clock.now(), term, at, expiry);
+        let is_valid = self.state().tenure.reserve(self.leases.clock.now(), term, at, expiry);
         is_valid.then_some(expiry).inspect(|expiry| self.report_use(term, *expiry))
+    }
+
+    /// Makes the leader of `term` a member of `shared`, and returns the supporters on which its lease
+    /// depends. Returns `None` if it is not serving, or if the voters are changing.
+    pub(super) fn join(
+        &self,
+        instance: &Instance,
+        term: u64,
+        shared: &Arc<SharedReservation>,
+    ) -> Option<Supporters> {
+        let [voters] = <[_; 1]>::try_from(instance.voters()).ok()?;
+        let mut state = self.state();
+        if !state.tenure.serves(term) || !state.next_voters.is_empty() {
+            return None;
+        }
+        state.shared = Some(Arc::clone(shared));
+        let support_of = |voter| {
+            let support = state.supporters.get(&voter).filter(|it| it.0 == (term, shared.epoch));
+            (voter, support.map(|(_, incarnation)| *incarnation))
+        };
+        Some(voters.into_iter().map(support_of).collect())
     }
 
     /// Reports a use of the lease to the simulator, which checks that leases are disjoint.
@@ -274,25 +308,25 @@ impl GroupLease {
     }
 
     pub(super) fn highest_reserved(&self) -> Timestamp {
-        lock(&self.state).tenure.highest_reserved()
+        self.state().tenure.highest_reserved()
     }
 
     /// Stops the leader of `term` from serving, and returns its highest reserved timestamp.
     pub(super) fn relinquish(&self, term: u64) -> Timestamp {
         self.leases.detector.env.ceases(self.group.get(), self.node.get());
-        lock(&self.state).tenure.relinquish(Some(term))
+        self.state().tenure.relinquish(Some(term))
     }
 
     /// Sets the voters of a configuration that the leader is about to propose. The lease then needs
     /// a majority of them as well as of the current voters. An empty list removes that requirement.
     pub(super) fn set_next_voters(&self, voters: Vec<NodeId>) {
-        lock(&self.state).next_voters = voters;
+        self.state().next_voters = voters;
     }
 
     /// Records a leadership transfer, and returns whether it is the first of its term.
     pub(super) fn start_transfer(&self, term: u64, to: NodeId) -> bool {
         self.leases.detector.note_change();
-        lock(&self.state).transfer.replace((term, to)).is_none_or(|it| it.0 != term)
+        self.state().transfer.replace((term, to)).is_none_or(|it| it.0 != term)
     }
 
     pub(super) fn transfer_target(&self, term: u64) -> Option<NodeId> {

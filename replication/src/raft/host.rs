@@ -32,6 +32,7 @@ use super::node_leases::NodeLeases;
 use super::peer_stream::PeerStreams;
 use super::replica::Replica;
 use super::service::RaftService;
+use super::shared_reservation::SharedReservation;
 use super::timing::Timing;
 use super::vote_cache::VoteCache;
 use crate::applier::{Applier, flush};
@@ -231,6 +232,12 @@ impl Host {
     #[must_use]
     pub fn uncertainty(&self) -> &Arc<Uncertainty> {
         &self.leases.uncertainty
+    }
+
+    /// A new reservation without members.
+    #[must_use]
+    pub fn shared_reservation(&self) -> Arc<SharedReservation> {
+        Arc::new(SharedReservation::new(Arc::clone(&self.leases)))
     }
 
     /// Runs `change` while no replica of this node applies entries.

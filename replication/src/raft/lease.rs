@@ -331,11 +331,20 @@ impl Tenure {
     /// `end`. Records nothing and returns false if the replica is not serving `term`, if the lease
     /// may have expired, or if `at >= end`.
     pub fn reserve(&mut self, now: TtInterval, term: u64, at: Timestamp, end: Timestamp) -> bool {
-        let is_valid = self.is_serving && self.term == term && now.latest < end && at < end;
+        let is_valid = self.serves(term) && now.latest < end && at < end;
         if is_valid {
-            self.highest_reserved = self.highest_reserved.max(at);
+            self.raise(at);
         }
         is_valid
+    }
+
+    pub(super) fn serves(&self, term: u64) -> bool {
+        self.is_serving && self.term == term
+    }
+
+    /// Records a timestamp that the lease was found to cover.
+    pub(super) fn raise(&mut self, at: Timestamp) {
+        self.highest_reserved = self.highest_reserved.max(at);
     }
 
     /// Takes over the highest timestamp of the tablet from which this one was split.

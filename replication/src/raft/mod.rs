@@ -71,6 +71,7 @@ mod rebuild;
 mod replica;
 mod rest;
 mod service;
+mod shared_reservation;
 mod spares;
 #[cfg(test)]
 mod tests;
@@ -83,6 +84,7 @@ pub use host::Host;
 pub use machine::{bootstrap_group, remove_group};
 pub use rebuild::{GroupSummary, RaftSummary};
 pub use replica::{ConfirmError, ProposeError, Replica, ReplicaStatus, Submitted};
+pub use shared_reservation::SharedReservation;
 pub use timing::Timing;
 
 #[doc(hidden)]

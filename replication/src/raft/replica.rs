@@ -11,6 +11,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use meridian_storage::{DataSnapshot, NodeId, TabletId};
+use meridian_truetime::failpoints::Leader;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
@@ -26,6 +27,7 @@ use super::instance::Instance;
 use super::log_trimming::CATCH_UP;
 use super::mutex::lock;
 use super::node_leases::NodeLeases;
+use super::shared_reservation::{self, SharedReservation};
 use super::spares::Spares;
 use super::types::{Command, Member, NO_NODE, RaftTypes};
 use crate::applier::Progress;
@@ -270,6 +272,18 @@ impl Replica {
     #[must_use]
     pub fn reserve(&self, term: u64, at: Timestamp) -> Option<Timestamp> {
         self.group.lease.reserve(&self.instance, term, at)
+    }
+
+    /// Lets `shared` [reserve](Replica::reserve) timestamps for the leader of `term`, for as long as
+    /// `applied` is its last applied entry and it does not use its lease itself. Returns false if the
+    /// replica is not serving `term`, or if the group's voters are changing.
+    #[must_use]
+    pub fn join(&self, term: u64, applied: u64, shared: &Arc<SharedReservation>) -> bool {
+        let supporters = self.group.lease.join(&self.instance, term, shared);
+        let leader = Leader { group: self.group().get(), term, node: self.node().get() };
+        let progress = Arc::clone(&self.group.applied);
+        let member = shared_reservation::Member { leader, progress, applied };
+        supporters.map(|supporters| shared.add(supporters, member)).is_some()
     }
 
     /// The highest timestamp that was [reserved](Replica::reserve). The next leader starts above

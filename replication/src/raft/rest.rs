@@ -6,6 +6,9 @@
 /// After this many polls without a change, only one in this many runs.
 const POLLS: u32 = 8;
 
+/// The same for a rest that has lasted for several election timeouts.
+const LONG_POLLS: u32 = 32;
+
 #[derive(Debug, Default)]
 pub(super) struct Rest<T> {
     inputs: T,
@@ -16,7 +19,8 @@ impl<T: PartialEq> Rest<T> {
     pub(super) fn may_skip(&mut self, inputs: T) -> bool {
         self.unchanged = if self.inputs == inputs { self.unchanged.wrapping_add(1) } else { 0 };
         self.inputs = inputs;
-        self.unchanged > POLLS && !self.unchanged.is_multiple_of(POLLS)
+        let skips = |polls| self.unchanged > polls && !self.unchanged.is_multiple_of(polls);
+        skips(POLLS) || skips(LONG_POLLS)
     }
 }
 
@@ -28,6 +32,6 @@ mod tests {
     fn an_idle_node_polls_seldom_and_a_change_ends_that_at_once() {
         let mut rest = Rest::default();
         let mut polls = |inputs: u8, rounds| (0..rounds).filter(|_| !rest.may_skip(inputs)).count();
-        assert_eq!([polls(1, 9), polls(1, 80), polls(2, 9)], [9, 10, 9]);
+        assert_eq!([polls(1, 9), polls(1, 24), polls(1, 320), polls(2, 9)], [9, 3, 10, 9]);
     }
 }

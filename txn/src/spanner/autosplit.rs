@@ -32,6 +32,9 @@ use crate::tablets::placement::same_nodes;
 /// The interval between rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// While no tablet is read or written, only one round in this many measures them.
+const IDLE_ROUNDS: u64 = 4;
+
 /// The size of a slice in bytes, when a tablet is scanned for its split key.
 const SLICE: u64 = 1 << 20;
 
@@ -57,23 +60,26 @@ struct Watched {
 /// Runs until the node stops.
 pub(crate) async fn run(node: Weak<Node>, options: SplitOptions) {
     let mut watched: BTreeMap<TabletId, Watched> = BTreeMap::new();
-    loop {
+    for round in 0_u64.. {
         let Some(node) = node.upgrade() else { return };
         let pause = node.env().tick(INTERVAL);
+        if !round.is_multiple_of(IDLE_ROUNDS) && node.spanner().safe_time.is_idle() {
+            drop(node);
+            pause.await;
+            continue;
+        }
         let tablets = node.open_tablets();
-        watched.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
+        watched.retain(|id, _| tablets.contains_key(id));
         // Allow one merge attempt per round, because each may wait for an unresponsive neighbour.
         let mut may_merge = true;
-        for tablet in tablets {
-            let id = tablet.id();
-            let checked =
-                check_tablet(&node, &tablet, &options, &mut watched, &mut may_merge).await;
+        for (&id, tablet) in tablets.iter() {
+            let checked = check_tablet(&node, tablet, &options, &mut watched, &mut may_merge).await;
             if let (Err(error), Some(watched)) = (checked, watched.get_mut(&id)) {
                 tracing::debug!(tablet = %id, %error, "an automatic split or merge failed");
                 watched.policy.failed(node.env().moment());
             }
         }
-        drop(node);
+        drop((node, tablets));
         pause.await;
     }
 }
@@ -89,7 +95,8 @@ async fn check_tablet(
     let id = tablet.id();
     let now = node.env().moment();
     let requests = tablet.meter().take();
-    let led = tablet.replica().leader_term().zip(tablet.machine().progress());
+    let led =
+        tablet.try_leader().and_then(|it| Some((it.term.number, tablet.machine().progress()?)));
     let Some((term, (generation, last_write))) = led else {
         if all.remove(&id).is_some() {
             tablet.meter().stop_sampling();

@@ -269,7 +269,7 @@ pub(super) struct TabletMaintenance;
 #[async_impl]
 impl Maintenance for TabletMaintenance {
     async fn claim_leadership(&self, node: &Node) {
-        for tablet in node.open_tablets() {
+        for tablet in node.open_tablets().values() {
             if tablet.descriptor().preferred_leader == node.id() {
                 tablet.replica().campaign().await;
             }
@@ -282,7 +282,7 @@ impl Maintenance for TabletMaintenance {
 
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>> {
         let mut found = Vec::new();
-        for tablet in node.open_tablets() {
+        for tablet in node.open_tablets().values() {
             let descriptor = tablet.descriptor();
             let last_write = tablet.machine().last_write();
             let ReplicaStatus { leader, term, last_index, applied_index, .. } =
@@ -304,8 +304,8 @@ impl Maintenance for TabletMaintenance {
     }
 
     fn locks(&self, node: &Node) -> Vec<TabletLock> {
-        let tablets = node.open_tablets().into_iter();
-        let locks = tablets.flat_map(|tablet| {
+        let tablets = node.open_tablets();
+        let locks = tablets.values().flat_map(|tablet| {
             let of = tablet.id();
             tablet.locks().into_iter().map(move |lock| TabletLock { tablet: of, lock })
         });
@@ -329,7 +329,7 @@ impl Maintenance for TabletMaintenance {
     }
 
     fn resume_changes(&self, node: &Arc<Node>) {
-        for tablet in node.open_tablets() {
+        for tablet in node.open_tablets().values() {
             reconfigure(node, tablet);
         }
     }
@@ -339,7 +339,8 @@ impl Maintenance for TabletMaintenance {
     }
 
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
-        for tablet in nodes.iter().flat_map(|node| node.open_tablets()) {
+        let tablets: Vec<_> = nodes.iter().map(|node| node.open_tablets()).collect();
+        for tablet in tablets.iter().flat_map(|tablets| tablets.values()) {
             if !tablet.machine().staged().is_empty() {
                 return Err(format!("{} has staged writes", tablet.id()));
             }

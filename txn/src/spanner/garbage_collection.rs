@@ -49,9 +49,10 @@ pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
     let mut silent = BTreeSet::new();
     while let Some(node) = tick_after(interval, &node).await {
         let tablets = node.open_tablets();
-        progress.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
-        let due = tablets.into_iter().filter_map(|tablet| Some((due(&tablet, &progress)?, tablet)));
+        progress.retain(|id, _| tablets.contains_key(id));
+        let due = tablets.values().filter_map(|it| Some((due(it, &progress)?, it.clone())));
         let due: Vec<(Progress, Tablet)> = due.collect();
+        drop(tablets);
         if due.is_empty() {
             continue;
         }

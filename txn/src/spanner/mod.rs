@@ -35,6 +35,7 @@ mod tablet;
 mod timestamp_policy;
 pub(crate) mod timestamps;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_storage::{DataSnapshot, TabletId};
@@ -76,7 +77,7 @@ impl Node {
         self.engine.state.downcast_ref().expect("the node has the Spanner engine")
     }
 
-    fn open_tablets(&self) -> Vec<Tablet> {
+    fn open_tablets(&self) -> Arc<BTreeMap<TabletId, Tablet>> {
         self.spanner().replicas.all()
     }
 

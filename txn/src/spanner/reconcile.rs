@@ -25,14 +25,14 @@ use crate::gateway::rpc::Effect;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn follow_map(node: &Arc<Node>, listed: &BTreeSet<TabletId>) -> Result<()> {
-    for tablet in node.open_tablets() {
-        if is_stray(node, &tablet) && !is_wanted(node, tablet.id()).await {
+    for tablet in node.open_tablets().values() {
+        if is_stray(node, tablet) && !is_wanted(node, tablet.id()).await {
             node.spanner().replicas.remove_stray(node, tablet.id()).await?;
         }
     }
     for descriptor in node.tablet_map.all().iter() {
         let here = descriptor.replicas().any(|replica| replica == node.id());
-        if here && node.tablet(descriptor.id).is_err() {
+        if here && !node.open_tablets().contains_key(&descriptor.id) {
             match node.spanner().replicas.open(node, descriptor, false).await {
                 Ok(()) => {
                     tracing::info!(node = %node.id(), tablet = %descriptor.id, "opened a replica");
@@ -66,11 +66,13 @@ async fn is_wanted(node: &Arc<Node>, tablet: TabletId) -> bool {
 /// parent tablet as a Raft snapshot, never applied the split, and so has no replica of the new
 /// tablet. Without that replica there may be no majority to elect a leader.
 async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
-    let states = node.open_tablets().into_iter().filter_map(|tablet| tablet.machine().state());
-    let unlisted: Vec<_> = states
+    let unlisted: Vec<_> = node
+        .open_tablets()
+        .iter()
+        .filter(|(id, _)| !listed.contains(id))
+        .filter_map(|(_, tablet)| tablet.machine().state())
         .filter(|state| state.parent.is_some() && !state.retired)
         .map(|state| state.descriptor)
-        .filter(|descriptor| !listed.contains(&descriptor.id))
         .collect();
     let requests = unlisted.iter().flat_map(|descriptor| {
         let others = descriptor.voters.iter().filter(|voter| **voter != node.id());

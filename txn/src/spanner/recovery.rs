@@ -52,10 +52,10 @@ pub(crate) async fn resolve_transactions(node: Weak<Node>) {
     let mut interval = IDLE_INTERVAL;
     while let Some(node) = tick_after(interval, &node).await {
         interval = IDLE_INTERVAL;
-        for tablet in node.open_tablets() {
+        for tablet in node.open_tablets().values() {
             if let Some(leader) = tablet.try_leader().filter(|leader| !is_idle(leader)) {
                 interval = BUSY_INTERVAL;
-                tick(&node, &tablet, &leader);
+                tick(&node, tablet, &leader);
             }
         }
     }

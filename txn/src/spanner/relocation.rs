@@ -9,7 +9,7 @@ use meridian_truetime_macros::async_impl;
 
 use super::reconfiguration::moves::is_caught_up;
 use super::requests::Request;
-use super::tablet::Tablet;
+use super::tablet::{State, Tablet};
 use crate::api::Result;
 use crate::gateway::Node;
 use crate::gateway::engine::Relocation;
@@ -33,18 +33,22 @@ impl Relocation for TabletRelocation {
     }
 
     fn led_groups(&self, node: &Node) -> Vec<Group> {
-        let states = led_tablets(node).filter_map(|tablet| tablet.machine().state());
-        let groups = states.filter(|state| !state.retired).map(|state| Group {
-            target: state.target.or_else(|| state.joint.then(|| Target::of(&state.descriptor))),
+        let group = |state: &State| Group {
+            target: state
+                .target
+                .clone()
+                .or_else(|| state.joint.then(|| Target::of(&state.descriptor))),
             freedom: match state.descriptor.id {
                 SYSTEM_TABLET => Freedom::Corrected,
                 // A move would cost a bulk load its locks.
                 _ if !state.staged.is_empty() => Freedom::Pinned,
                 _ => Freedom::Balanced,
             },
-            descriptor: state.descriptor,
-        });
-        groups.collect()
+            descriptor: state.descriptor.clone(),
+        };
+        let live =
+            |it: &Tablet| it.machine().with_state(|state| (!state.retired).then(|| group(state)));
+        led_tablets(node).iter().filter_map(live).flatten().collect()
     }
 
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()> {
@@ -60,7 +64,7 @@ impl Relocation for TabletRelocation {
         };
         // Repeat, because a split or an election may make this node a leader again meanwhile.
         loop {
-            let led: Vec<Tablet> = led_tablets(node).filter(has_successor).collect();
+            let led: Vec<Tablet> = led_tablets(node).into_iter().filter(has_successor).collect();
             if led.is_empty() {
                 return;
             }
@@ -72,8 +76,12 @@ impl Relocation for TabletRelocation {
     }
 }
 
-fn led_tablets(node: &Node) -> impl Iterator<Item = Tablet> + use<> {
-    node.open_tablets().into_iter().filter(|tablet| tablet.replica().leader_term().is_some())
+fn led_tablets(node: &Node) -> Vec<Tablet> {
+    node.open_tablets()
+        .values()
+        .filter(|it| it.replica().leader_term().is_some())
+        .cloned()
+        .collect()
 }
 
 /// Transfers one tablet's leadership to a successor that has nearly all of its log. The preferred

@@ -21,7 +21,8 @@ use crate::tablets::map::SYSTEM_TABLET;
 
 #[derive(Debug)]
 pub(super) struct Replicas {
-    tablets: Mutex<BTreeMap<TabletId, Tablet>>,
+    /// Copied on write, because periodic tasks iterate over it.
+    tablets: Mutex<Arc<BTreeMap<TabletId, Tablet>>>,
     /// Held while a replica is opened or removed.
     opening: tokio::sync::Mutex<()>,
     ownership: Arc<Ownership>,
@@ -35,9 +36,8 @@ impl Replicas {
         Self { tablets, opening, ownership, events }
     }
 
-    /// The open replicas, ordered by tablet id.
-    pub(super) fn all(&self) -> Vec<Tablet> {
-        lock(&self.tablets).values().cloned().collect()
+    pub(super) fn all(&self) -> Arc<BTreeMap<TabletId, Tablet>> {
+        Arc::clone(&lock(&self.tablets))
     }
 
     pub(super) fn get(&self, tablet: TabletId) -> Result<Tablet> {
@@ -46,7 +46,7 @@ impl Replicas {
 
     /// Drops the handles of all replicas when the node stops.
     pub(super) fn clear(&self) {
-        lock(&self.tablets).clear();
+        *lock(&self.tablets) = Arc::default();
     }
 
     /// Opens the replicas that are stored on disk.
@@ -166,7 +166,7 @@ impl Replicas {
         let tablet = Tablet::new(context, descriptor.clone());
         let follow = follow_leadership(tablet.clone(), inherited);
         node.env().spawn(node.watchdog().vital("the leadership of a tablet", follow));
-        lock(&self.tablets).insert(id, tablet.clone());
+        Arc::make_mut(&mut lock(&self.tablets)).insert(id, tablet.clone());
         Ok(tablet)
     }
 
@@ -187,7 +187,7 @@ impl Replicas {
     }
 
     async fn remove_replica(&self, node: &Node, tablet: TabletId) -> Result<()> {
-        let removed = lock(&self.tablets).remove(&tablet);
+        let removed = Arc::make_mut(&mut lock(&self.tablets)).remove(&tablet);
         if removed.is_none() && !self.ownership.is_over(tablet) {
             return Ok(());
         }
@@ -238,16 +238,20 @@ async fn record_wanted(node: &Node, tablet: &Tablet, generation: Generation) -> 
 /// open the replica (`Tablet::wanted`).
 pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
-    let own = tablet.machine().state().map(|state| state.descriptor);
+    let listing = |it: &TabletDescriptor| (it.generation, it.replicas().any(|at| at == node.id()));
+    let own = tablet.machine().with_state(|state| listing(&state.descriptor));
     let latest = match id {
         // Keep the system tablet's replica until the descriptor in the cluster membership stops
         // listing this node. If the replica were removed sooner, a restart could recreate it from
         // that descriptor.
-        SYSTEM_TABLET => node.membership().system.clone(),
-        _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
+        SYSTEM_TABLET => node.membership().system.as_ref().map(listing),
+        _ => node
+            .tablet_map
+            .with_descriptor(id, listing)
+            .into_iter()
+            .chain(own)
+            .max_by_key(|it| it.0),
     };
     node.tablet_map.is_gone(id)
-        || latest.is_some_and(|latest| {
-            latest.generation > tablet.wanted() && !latest.replicas().any(|at| at == node.id())
-        })
+        || latest.is_some_and(|(generation, is_listed)| !is_listed && generation > tablet.wanted())
 }

@@ -343,7 +343,16 @@ impl TabletMap {
     }
 
     pub(crate) fn get(&self, tablet: TabletId) -> Option<TabletDescriptor> {
-        lock(&self.tablets).get(tablet).cloned()
+        self.with_descriptor(tablet, TabletDescriptor::clone)
+    }
+
+    /// Reads a descriptor without copying it.
+    pub(crate) fn with_descriptor<T>(
+        &self,
+        tablet: TabletId,
+        read: impl FnOnce(&TabletDescriptor) -> T,
+    ) -> Option<T> {
+        lock(&self.tablets).get(tablet).map(read)
     }
 
     /// Whether a tablet is known to belong to a global table, which has a replica in every region.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, seeds};
+use meridian_txn::failpoints::CLOSED_TOGETHER;
 use meridian_txn::{
     CommitProtocol, Mutation, Node, ReadAt, ReadSet, ScanRequest, TabletStatus, TxnError,
     table_range,
@@ -792,4 +793,68 @@ fn a_timestamp_shows_the_same_wherever_and_whenever_it_is_read() {
             format!("{counts}, trace {hash:016x}")
         },
     );
+}
+
+/// Waits until node 1 closes timestamps without visiting its tablet.
+async fn become_idle(cluster: &Cluster) {
+    let together = || cluster.world.reached().get(CLOSED_TOGETHER).copied();
+    cluster.node(1).env().sleep(millis(3_000)).await;
+    let before = together();
+    while together() == before {
+        cluster.node(1).env().sleep(millis(100)).await;
+    }
+}
+
+#[test]
+fn an_idle_node_closes_timestamps_without_visiting_its_tablets() {
+    run(1, "local", millis(1), |cluster| async move {
+        cluster.create_tablet(1).await;
+        know_the_tablets(&cluster).await;
+        let (leader, follower) = (cluster.node(1), cluster.node(2));
+        let together = || cluster.world.reached()[CLOSED_TOGETHER];
+        for value in 0..2 {
+            put(&leader, 1, value).await.expect("written");
+            become_idle(&cluster).await;
+            let before = together();
+            for _ in 0..100 {
+                leader.env().sleep(millis(300)).await;
+                let at = follower.clock().now().earliest.minus(millis(310));
+                assert_eq!(get_here(&follower, 1, at).await, Ok(Some(value)));
+            }
+            // Each round has a message for each of the three replicas.
+            assert!((270..300).contains(&(together() - before)), "{}", together() - before);
+        }
+    });
+}
+
+#[test]
+fn an_idle_leader_that_is_cut_off_or_replaced_closes_nothing_above_later_writes() {
+    for is_cut_off in [false, true] {
+        let setup = Setup { epsilon: millis(200), skewed: true, ..Setup::default() };
+        run_setup(setup, |cluster| async move {
+            cluster.create_tablet(1).await;
+            know_the_tablets(&cluster).await;
+            let (old, new) = (cluster.node(1), cluster.node(2));
+            put(&old, 1, 0).await.expect("written");
+            become_idle(&cluster).await;
+            if is_cut_off {
+                for other in [2, 3] {
+                    cluster.network.cut(NodeId::new(1), NodeId::new(other));
+                }
+            } else {
+                old.transfer_leader(TABLET, NodeId::new(2)).await.expect("transferred");
+            }
+            let written = loop {
+                if let Ok(at) = put(&new, 1, 1).await {
+                    break at;
+                }
+            };
+            for _ in 0..20 {
+                let safe = old.safe_time(TABLET).expect("a replica");
+                assert_eq!(get_here(&old, 1, safe).await, Ok(Some((safe >= written).into())));
+                old.env().sleep(millis(150)).await;
+            }
+            assert_eq!(old.safe_time(TABLET) < Some(written), is_cut_off);
+        });
+    }
 }

@@ -138,11 +138,15 @@ fn arrows(testbed: &Testbed<'_>, start: Moment) -> Vec<Arrow> {
 }
 
 fn steps(testbed: &Testbed<'_>, start: Moment, lanes: usize) -> Vec<Step> {
-    let steps = testbed.cluster.world().followed().into_iter().map(|passed| Step {
-        // A node's environment has its number in its label.
-        lane: lane(passed.label & u64::from(u32::MAX)),
-        at: signed(passed.at.since(start)),
-        what: passed.point.to_owned(),
+    let passed = testbed.cluster.world().followed().into_iter();
+    // Idle nodes pass this point whatever the transaction does.
+    let steps = passed.filter(|it| it.point != failpoints::CLOSED_TOGETHER).map(|passed| {
+        Step {
+            // A node's environment has its number in its label.
+            lane: lane(passed.label & u64::from(u32::MAX)),
+            at: signed(passed.at.since(start)),
+            what: passed.point.to_owned(),
+        }
     });
     steps.filter(|step| (1..lanes).contains(&step.lane)).collect()
 }

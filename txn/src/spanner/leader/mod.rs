@@ -13,9 +13,9 @@
 //! |---|---|
 //! | `admission` | `locks`, `coordinator` |
 //! | `catalog_leases` | `locks`, `participant`, the tablet's pending writes |
-//! | `timestamps` | `participant`, `split_latch`, the tablet's pending writes |
+//! | `timestamps` | `participant`, `split_latch`, the tablet's pending writes, a `SharedReservation` |
 //! | the tablet's read leases | the tablet's replicated state, the Raft lease |
-//! | the tablet's replicated state | the node's `Ownership` of key ranges |
+//! | the tablet's replicated state | the node's `Ownership` of key ranges, its tablet map |
 
 pub(super) mod admission;
 mod commit_locks;

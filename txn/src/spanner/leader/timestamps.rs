@@ -2,9 +2,11 @@
 //! writes to become visible.
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::select;
+use meridian_replication::raft::SharedReservation;
 use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use tokio::sync::watch;
@@ -25,10 +27,34 @@ pub(crate) struct Timestamps {
     /// The timestamp of the last write of earlier leaders.
     pub(crate) inherited: Timestamp,
     pub(crate) read_leases: ReadLeases,
-    allocator: Mutex<TabletTimestamps>,
+    allocator: Mutex<Allocator>,
     /// The writes that have a commit timestamp and are not visible yet.
     pending: Mutex<BTreeMap<Timestamp, (TxnId, Writes)>>,
     changed: watch::Sender<()>,
+}
+
+#[derive(Debug)]
+struct Allocator {
+    timestamps: TabletTimestamps,
+    /// The reservation through which the node closes timestamps while the tablet is idle.
+    shared: Option<Arc<SharedReservation>>,
+}
+
+/// The locked allocator.
+pub(crate) struct AllocatorGuard<'t>(MutexGuard<'t, Allocator>);
+
+impl Deref for AllocatorGuard<'_> {
+    type Target = TabletTimestamps;
+
+    fn deref(&self) -> &TabletTimestamps {
+        &self.0.timestamps
+    }
+}
+
+impl DerefMut for AllocatorGuard<'_> {
+    fn deref_mut(&mut self) -> &mut TabletTimestamps {
+        &mut self.0.timestamps
+    }
 }
 
 impl Timestamps {
@@ -40,12 +66,26 @@ impl Timestamps {
         let is_global = context.machine.is_global();
         let read_leases =
             if is_global { ReadLeases::inherited(prior_max) } else { ReadLeases::default() };
-        let (allocator, (pending, changed)) = (allocator.into(), Default::default());
+        let allocator = Allocator { timestamps: allocator, shared: None }.into();
+        let (pending, changed) = Default::default();
         Self { context, term, inherited, read_leases, allocator, pending, changed }
     }
 
-    pub(crate) fn allocator(&self) -> MutexGuard<'_, TabletTimestamps> {
-        lock(&self.allocator)
+    /// Locks the allocator. This ends the shared reservation, and raises the high-water mark to all that
+    /// was closed through it.
+    pub(crate) fn allocator(&self) -> AllocatorGuard<'_> {
+        let mut allocator = lock(&self.allocator);
+        if let Some(shared) = allocator.shared.take() {
+            allocator.timestamps.raise_high_water_mark(shared.end());
+        }
+        AllocatorGuard(allocator)
+    }
+
+    /// Lets `shared` close timestamps until the allocator is used again. Returns false if a write is pending.
+    pub(crate) fn join(&self, shared: &Arc<SharedReservation>) -> bool {
+        let mut allocator = self.allocator();
+        allocator.0.shared = Some(Arc::clone(shared));
+        !allocator.must_wait(Timestamp::MAX)
     }
 
     /// Assigns the lowest commit timestamp `>= at_least` that is above all earlier writes, reads

@@ -69,7 +69,7 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
             }
             Event::Changed(tablet) => {
                 if let Ok(tablet) = node.tablet(tablet) {
-                    reconfigure(&node, tablet);
+                    reconfigure(&node, &tablet);
                 }
             }
         }
@@ -78,7 +78,7 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
 
 /// Starts a task that completes a tablet's pending changes, if this node leads the tablet and no
 /// such task is running.
-pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
+pub(crate) fn reconfigure(node: &Arc<Node>, tablet: &Tablet) {
     if tablet.id() == SYSTEM_TABLET {
         // The system tablet's location is recorded in the cluster membership, so the tablet cannot
         // move before the first version of the membership is replicated.
@@ -91,13 +91,13 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
         node.tablet_map.learn(own);
     }
-    if tablet.replica().leader_term().is_none() {
+    if is_settled(node, tablet) || tablet.replica().leader_term().is_none() {
         return;
     }
     if !lock(&node.spanner().reconfigurations.running).insert(tablet.id()) {
         return;
     }
-    let (env, node) = (node.env(), Arc::clone(node));
+    let (env, node, tablet) = (node.env(), Arc::clone(node), tablet.clone());
     env.spawn(async move {
         // Repeat until a step leaves the tablet's state unchanged.
         while let Some(before) = tablet.machine().state() {
@@ -114,6 +114,21 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         }
         lock(&node.spanner().reconfigurations.running).remove(&tablet.id());
     });
+}
+
+/// Whether [`step`] would find nothing to do.
+fn is_settled(node: &Node, tablet: &Tablet) -> bool {
+    let Some(published) = tablet.published() else { return false };
+    let is_settled = |state: &State| {
+        published >= state.descriptor.generation
+            && state.descriptor.preferred_leader == node.id()
+            && !state.joint
+            && state.target.is_none()
+            && state.frozen.is_none()
+            && state.dropped().is_none()
+            && node.tablet_map.abandoned(&state.descriptor.range).is_none()
+    };
+    tablet.machine().with_state(is_settled) == Some(true)
 }
 
 async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {

@@ -49,7 +49,8 @@
 //! adds nothing to the message. A busy tablet has a timestamp of its own. The messages of a
 //! *session* are numbered, and the first has the whole set. If one is not acknowledged, a new
 //! session begins.
-//! The closed timestamps of earlier sessions stay valid.
+//! The closed timestamps of earlier sessions stay valid. A node whose tablets are all idle closes them
+//! [together](idle), without visiting each.
 //!
 //! # Limits
 //!
@@ -60,6 +61,7 @@
 //! * A transaction in doubt holds back the safe time of its tablets.
 //! * Safe time is not stored. A restarted replica learns it from the next message.
 
+mod idle;
 pub(crate) mod publisher;
 #[cfg(test)]
 mod tests;
@@ -139,6 +141,16 @@ impl Sender {
         self.number += 1;
         (self.set, self.own) = (set, own);
         Some(Closing { session, number, at, removed, added, own: news })
+    }
+
+    /// The next message if the set is unchanged, and now closed up to `at`.
+    fn extend(&mut self, at: Timestamp) -> Option<Closing> {
+        let Self { session, number, .. } = *self;
+        (!self.set.is_empty()).then(|| {
+            self.number += 1;
+            let (removed, added, own) = Default::default();
+            Closing { session, number, at, removed, added, own }
+        })
     }
 
     /// Handles an unacknowledged message of `session` by starting a new session, unless `session`

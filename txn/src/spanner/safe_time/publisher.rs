@@ -12,8 +12,10 @@ use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
+use super::idle::{self, Idle};
 use super::{Closed, Closing, INTERVAL, Receiver, Sender};
 use crate::api::{decode, encode};
+use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::tablet::{Tablet, reads};
 use crate::sync::lock;
@@ -30,6 +32,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 pub(crate) struct SafeTime {
     received: Mutex<Receiver>,
     senders: Mutex<BTreeMap<NodeId, Sender>>,
+    idle: Mutex<Idle>,
 }
 
 /// The nodes with a replica of each tablet, cached by descriptor generation.
@@ -76,15 +79,28 @@ impl SafeTime {
     /// Closes a timestamp for each tablet that this node leads, and returns the message for each
     /// peer.
     fn close_all(&self, node: &Node, replicas: &mut Locations) -> Vec<(NodeId, Closing)> {
-        let tablets = node.open_tablets();
-        let is_here = |id: TabletId| tablets.binary_search_by_key(&id, Tablet::id).is_ok();
-        lock(&self.received).retain(is_here);
-        replicas.retain(|id, _| is_here(*id));
         let at = node.clock().now().earliest.prev();
+        if lock(&self.idle).extend(at) {
+            let mut senders = lock(&self.senders);
+            let messages =
+                senders.iter_mut().filter_map(|(peer, it)| Some((*peer, it.extend(at)?)));
+            return messages.inspect(|_| node.env().note(failpoints::CLOSED_TOGETHER)).collect();
+        }
+        let mut shared = lock(&self.idle).begin_full_round(|| node.host.shared_reservation());
+        let tablets = node.open_tablets();
+        lock(&self.received).retain(|id| tablets.contains_key(&id));
+        replicas.retain(|id, _| tablets.contains_key(id));
         let mut updates: BTreeMap<NodeId, Update> = BTreeMap::new();
-        for tablet in tablets.iter().filter(|tablet| tablet.id() != SYSTEM_TABLET) {
+        let is_led = |tablet: &&Tablet| tablet.try_leader().is_some();
+        for tablet in tablets.values().filter(is_led).filter(|it| it.id() != SYSTEM_TABLET) {
             let closed =
                 reads::grant_read_lease(tablet).or_else(|| reads::close_timestamp(tablet, at));
+            let joins = |shared: &_| {
+                closed.is_some_and(|(_, it)| it.at == at && idle::join(tablet, it.index, shared))
+            };
+            if shared.take_if(|shared| !joins(&*shared)).is_some() {
+                self.wake();
+            }
             let Some((generation, closed)) = closed else { continue };
             let id = tablet.id();
             let (known, nodes) = replicas.entry(id).or_default();
@@ -112,6 +128,16 @@ impl SafeTime {
         messages
     }
 
+    /// Makes the next round visit all tablets, for example because the node leads another one.
+    pub(in crate::spanner) fn wake(&self) {
+        lock(&self.idle).end();
+    }
+
+    /// Whether the tablets that this node leads were all idle at the last round.
+    pub(in crate::spanner) fn is_idle(&self) -> bool {
+        lock(&self.idle).is_idle()
+    }
+
     async fn send(&self, node: &Node, peer: NodeId, closing: Closing) {
         let session = closing.session();
         let accepted = if peer == node.id() {
@@ -123,6 +149,7 @@ impl SafeTime {
         };
         if !accepted && let Some(sender) = lock(&self.senders).get_mut(&peer) {
             sender.failed(session);
+            self.wake();
         }
     }
 

@@ -80,7 +80,7 @@ impl TabletContext {
     /// Attributes the current statement's waiting time to replication until the span is dropped.
     pub(crate) fn majority_span(&self) -> Option<Span> {
         let node = self.node.upgrade()?;
-        self.machine.with_voters(|voters| rpc::majority_span(&node, voters))
+        self.machine.with_state(|state| rpc::majority_span(&node, &state.descriptor.voters))
     }
 
     /// Waits until a commit at this timestamp may become visible.

@@ -80,7 +80,7 @@ impl Tablet {
 
     /// The last applied descriptor or, before the first snapshot, the one that the replica was opened with.
     pub(crate) fn descriptor(&self) -> TabletDescriptor {
-        let applied = self.machine().state().map(|state| state.descriptor);
+        let applied = self.machine().with_state(|state| state.descriptor.clone());
         applied.unwrap_or_else(|| lock(&self.state).opened_as.clone())
     }
 

@@ -49,6 +49,9 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
         tablet.set_leader(Some(Arc::clone(&leader)));
         tracing::info!(tablet = %context.id, term, "became the leader");
         context.machine.notify();
+        if let Ok(node) = context.node() {
+            node.spanner().safe_time.wake();
+        }
 
         // The old leader may have failed during a commit wait, so this leader completes that wait.
         let (env, clock) = (Arc::clone(&context.env), Arc::clone(&context.clock));

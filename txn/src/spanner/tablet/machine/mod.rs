@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_replication::{Generation, Members, Position, StateMachine};
-use meridian_storage::{DataSnapshot, KeyRange, NodeId, StorageError, TabletId, WriteBatch};
+use meridian_storage::{DataSnapshot, KeyRange, StorageError, TabletId, WriteBatch};
 use meridian_truetime::Timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -153,9 +153,9 @@ impl TabletMachine {
             .is_some_and(|state| state.descriptor.placement.is_global())
     }
 
-    /// Reads the voters without copying the descriptor.
-    pub(crate) fn with_voters<T>(&self, read: impl FnOnce(&[NodeId]) -> T) -> Option<T> {
-        lock(&self.state).committed.as_ref().map(|state| read(&state.descriptor.voters))
+    /// Reads [`Self::state`] without copying it.
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
+        lock(&self.state).committed.as_ref().map(read)
     }
 
     /// The oldest timestamp that can be read.
