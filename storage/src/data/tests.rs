@@ -453,6 +453,9 @@ fn runs() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
+    // Each case takes long.
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 4))]
+
     /// Scans of old, new and overlaid snapshots record spans, between writes of every kind.
     #[test]
     fn skipping_deleted_spans_hides_no_row(

@@ -214,6 +214,7 @@ async fn start(protocol: &str) -> Server {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn weaker_levels_have_the_anomalies_of_postgresql() {
     let server = Server::local_with(&["--isolation", "postgres"]).await;
     scripts(&server, "read_committed", "read committed").await;
@@ -226,6 +227,7 @@ async fn anomalies_are_prevented_by_locks() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn anomalies_are_prevented_under_wound_wait() {
     scripts(&Server::local_with(&["--lock-policy", "wound_wait"]).await, "locks", "serializable")
         .await;
