@@ -130,6 +130,12 @@ pub trait Environment: Debug + Send + Sync {
     /// Takes the time that `work` costs.
     fn work(&self, work: Work) -> BoxFuture<'static, ()>;
 
+    /// Takes the time of `count` [seeks](crate::WorkCosts::seek).
+    fn seek(&self, count: u64) -> BoxFuture<'static, ()> {
+        let _ = count;
+        futures::future::ready(()).boxed()
+    }
+
     /// Occupies the node with `work`, without waiting for it.
     fn charge(&self, work: Work) {
         drop(self.work(work));

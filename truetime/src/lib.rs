@@ -2,6 +2,7 @@
 
 pub mod clock;
 mod compat;
+mod cost;
 pub mod entropy;
 pub mod env;
 pub mod events;
@@ -23,6 +24,7 @@ pub mod world;
 pub use clock::{ClockError, ClockSettings, MAX_EPSILON, SimulatedClock, SystemClock};
 #[doc(hidden)]
 pub use compat::*;
+pub use cost::WorkCosts;
 pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Work};
 pub use guarded_clock::GuardedClock;
 pub use hybrid::HybridClock;

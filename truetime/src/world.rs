@@ -23,6 +23,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::runtime::{self, Handle};
 
+use crate::cost::{Activity, WorkCosts};
 use crate::entropy;
 use crate::env::{CostModel, Environment, Work};
 use crate::events::{Event, Observer};
@@ -58,7 +59,7 @@ struct Runtimes {
 struct Inner {
     clockwork: Clockwork,
     seed: u64,
-    cost: CostModel,
+    cost: WorkCosts,
     failpoints: Failpoints,
     worked: Worked,
     observer: OnceLock<Arc<dyn Observer>>,
@@ -72,6 +73,7 @@ struct Worked {
     rows_read: AtomicU64,
     rows_written: AtomicU64,
     syncs: AtomicU64,
+    seeks: AtomicU64,
     holds: AtomicU64,
     held_nanos: AtomicU64,
 }
@@ -167,6 +169,23 @@ impl World {
         F: FnOnce(World) -> T,
         T: Future,
     {
+        Self::run_virtual_with(epoch, seed, cost.into(), scenario)
+    }
+
+    /// Like [`World::run_virtual_from`], with all costs.
+    ///
+    /// # Panics
+    /// As [`World::run_virtual`].
+    pub fn run_virtual_with<F, T>(
+        epoch: Timestamp,
+        seed: u64,
+        cost: WorkCosts,
+        scenario: F,
+    ) -> T::Output
+    where
+        F: FnOnce(World) -> T,
+        T: Future,
+    {
         let mut output = None;
         let result = &mut output;
         Self::run_erased(
@@ -183,7 +202,7 @@ impl World {
     fn run_erased<'s>(
         epoch: Timestamp,
         seed: u64,
-        cost: CostModel,
+        cost: WorkCosts,
         scenario: Box<dyn FnOnce(World) -> LocalBoxFuture<'s, ()> + 's>,
     ) {
         entropy::set_seed(seed);
@@ -221,9 +240,10 @@ impl World {
             random: Mutex::new(StdRng::from_seed(seed)),
             tasks: Arc::default(),
             gate: Arc::default(),
-            cores: Mutex::new(vec![Moment::START; self.0.cost.cores.max(1)]),
+            cores: Mutex::new(vec![Moment::START; self.0.cost.prices.cores.max(1)]),
             disk: Mutex::new(vec![Moment::START]),
             busy_nanos: AtomicU64::default(),
+            activity: Mutex::new(Activity::IDLE),
         })
     }
 
@@ -307,6 +327,12 @@ impl World {
         }
     }
 
+    /// How many [seeks](WorkCosts::seek) its nodes have done.
+    #[must_use]
+    pub fn seeks(&self) -> u64 {
+        self.0.worked.seeks.load(Ordering::Relaxed)
+    }
+
     /// Whether time jumps here.
     #[must_use]
     pub fn is_virtual(&self) -> bool {
@@ -353,6 +379,7 @@ pub struct NodeEnvironment {
     disk: Mutex<Vec<Moment>>,
     /// The virtual time for which work has occupied the cores, all together.
     busy_nanos: AtomicU64,
+    activity: Mutex<Activity>,
 }
 
 impl NodeEnvironment {
@@ -416,6 +443,31 @@ impl NodeEnvironment {
             let _ = task.await;
             drop(guard);
         });
+    }
+
+    /// Occupies the first free one of `servers` for `price`, and completes `delay` after that.
+    fn occupy(
+        &self,
+        servers: &Mutex<Vec<Moment>>,
+        price: Duration,
+        delay: Duration,
+    ) -> BoxFuture<'static, ()> {
+        if price.is_zero() && delay.is_zero() {
+            return futures::future::ready(()).boxed();
+        }
+        let mut done = self.moment();
+        if let Some(first_free) = lock(servers).iter_mut().min() {
+            done = done.max(*first_free).plus(price);
+            *first_free = done;
+        }
+        self.sleep_until(done.plus(delay))
+    }
+
+    fn occupy_core(&self, price: Duration, delay: Duration) -> BoxFuture<'static, ()> {
+        if !price.is_zero() {
+            self.busy_nanos.fetch_add(nanos(price), Ordering::Relaxed);
+        }
+        self.occupy(&self.cores, price, delay)
     }
 
     /// The world that the node lives in.
@@ -495,21 +547,22 @@ impl Environment for NodeEnvironment {
             Work::Sync => (&worked.syncs, 1),
         };
         count.fetch_add(by, Ordering::Relaxed);
-        let price = self.world.0.cost.price(work);
-        if price.is_zero() {
-            return futures::future::ready(()).boxed();
+        let costs = &self.world.0.cost;
+        let price = costs.prices.price(work);
+        match work {
+            Work::Sync => self.occupy(&self.disk, price, Duration::ZERO),
+            Work::Statement if !costs.idle_statement.is_zero() => {
+                let delay = lock(&self.activity).statement(self.moment(), costs);
+                self.occupy_core(price, delay)
+            }
+            _ => self.occupy_core(price, Duration::ZERO),
         }
-        if work != Work::Sync {
-            self.busy_nanos.fetch_add(nanos(price), Ordering::Relaxed);
-        }
-        let mut servers = lock(if work == Work::Sync { &self.disk } else { &self.cores });
-        let now = self.moment();
-        let Some(first_free) = servers.iter_mut().min() else {
-            return futures::future::ready(()).boxed();
-        };
-        let done = (*first_free).max(now).plus(price);
-        *first_free = done;
-        self.sleep_until(done)
+    }
+
+    fn seek(&self, count: u64) -> BoxFuture<'static, ()> {
+        self.world.0.worked.seeks.fetch_add(count, Ordering::Relaxed);
+        let price = self.world.0.cost.seek * u32::try_from(count).unwrap_or(u32::MAX);
+        self.occupy_core(price, Duration::ZERO)
     }
 
     fn busy_time(&self) -> Duration {

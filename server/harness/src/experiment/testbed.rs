@@ -25,7 +25,9 @@ use meridian_replication::net::{Topology, TopologyError};
 use meridian_server_node::cluster::{Cluster, ClusterError, NodeSettings};
 use meridian_server_node::options::DataPlace;
 use meridian_storage::{FolderDisk, NodeId, Storage};
-use meridian_truetime::{ClockError, CostModel, Env, EnvironmentExt, Moment, Timestamp, World};
+use meridian_truetime::{
+    ClockError, CostModel, Env, EnvironmentExt, Moment, Timestamp, WorkCosts, World,
+};
 use meridian_txn::{
     ConcurrencyOptions, PlacementChange, TabletDescriptor, TabletStatus, convergence,
 };
@@ -35,7 +37,7 @@ use super::load::Load;
 use super::lower_bounds::{Map, Replicas};
 use super::pairs;
 use super::scripts::scripts;
-use super::service_times::{ServiceError, ServiceTimes};
+use super::service_times::{Calibration, ServiceError};
 use super::setup::{built_in, clients_at, crowd, leader, options, topology};
 use super::traffic::{IDLE, Traffic, costs};
 use crate::clients::NodeTime;
@@ -170,10 +172,8 @@ pub fn measure(
     folder: &Path,
 ) -> Result<(Outcome, RunDetails), TestbedError> {
     let costs = match settings.service {
-        Service::Free => CostModel::default(),
-        Service::Measured => {
-            ServiceTimes::load_for(&settings.service_times, settings.protocol)?.into()
-        }
+        Service::Free => WorkCosts::default(),
+        Service::Measured => Calibration::load(&settings.service_times, settings.protocol)?.into(),
     };
     let (mut outcome, details) =
         on_loaded_tables(settings, clients, folder, costs, async |testbed| {
@@ -201,7 +201,7 @@ pub fn try_scripts_for(
     clients: &ClientSettings,
     folder: &Path,
 ) -> Result<(), TestbedError> {
-    on_loaded_tables(settings, clients, folder, CostModel::default(), async |testbed| {
+    on_loaded_tables(settings, clients, folder, WorkCosts::default(), async |testbed| {
         testbed.try_scripts().await
     })
 }
@@ -210,13 +210,13 @@ fn on_loaded_tables<T>(
     settings: &Settings,
     clients: &ClientSettings,
     folder: &Path,
-    costs: CostModel,
+    costs: WorkCosts,
     work: impl AsyncFnOnce(&Testbed<'_>) -> Result<T, TestbedError>,
 ) -> Result<T, TestbedError> {
     let loaded = fs::read_to_string(folder.join(LOADED))?;
     let loaded = Timestamp::from_nanos(loaded.trim().parse().map_err(io::Error::other)?);
     let place = DataPlace::Over(folder.to_owned());
-    World::run_virtual_from(loaded.plus(LATER), settings.seed, costs, |world| async move {
+    World::run_virtual_with(loaded.plus(LATER), settings.seed, costs, |world| async move {
         let testbed =
             Testbed::build_for(world, settings, concurrency::options(clients), place).await?;
         testbed.converge().await?;

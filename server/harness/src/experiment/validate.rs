@@ -12,7 +12,7 @@ use meridian_server_node::options::check_epsilon;
 
 use super::inputs::original_name;
 use super::scripts::scripts;
-use super::service_times::ServiceTimes;
+use super::service_times::Calibration;
 use super::setup::{crowd, leader, node_factor, terminals, topology};
 
 /// The key that is wrong, and why.
@@ -32,7 +32,8 @@ pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
     let mut parsed = BTreeSet::new();
     let checked = experiment.runs.iter().enumerate().try_for_each(|(run, (_, settings))| {
         if service_times.insert(&settings.service_times) {
-            ServiceTimes::load(&settings.service_times).map_err(of("service-times"))?;
+            Calibration::load(&settings.service_times, settings.protocol)
+                .map_err(of("service-times"))?;
         }
         if experiment.clients(run).url.is_none() {
             let topology = match topologies.entry((&settings.topology, &settings.only)) {

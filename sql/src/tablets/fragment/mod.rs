@@ -256,9 +256,14 @@ fn rows(fragment: Fragment, view: Arc<dyn RowView>, env: Env) -> Result<Placed, 
     let run = Run::new(fragment, view)?;
     let batches = stream::try_unfold((run, env), |(mut run, env)| async move {
         while !run.done() {
+            let ranges = run.fragment.ranges.len();
             let step = std::panic::catch_unwind(AssertUnwindSafe(|| run.step()));
             let (batch, rows) = step.unwrap_or_else(|panic| Err(panicked(&*panic)))?;
             env.work(Work::Read(rows)).await;
+            // The cost of a statement includes its first range.
+            if let finished @ 2.. = ranges - run.fragment.ranges.len() {
+                env.seek(finished as u64 - 1).await;
+            }
             if batch.num_rows() > 0 {
                 return Ok(Some(((batch, Some(run.place())), (run, env))));
             }

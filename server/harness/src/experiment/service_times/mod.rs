@@ -1,21 +1,26 @@
 //! The file of service times, which give work a cost in virtual time. `meridian lab calibrate`
 //! writes one. A table `[calvin]` has the times of that protocol, where they differ.
 
+mod compat;
+
 use std::path::Path;
 use std::{fmt, io};
 
 use meridian_lab::experiments::{Protocol, Span};
 use meridian_replication::text_file;
-use meridian_truetime::CostModel;
+use meridian_truetime::{CostModel, WorkCosts};
 use serde::{Deserialize, Serialize};
 
-/// What the product comes with.
-const SHIPPED: &str = include_str!("../../../../lab/service-times.toml");
+pub use self::compat::ServiceTimes;
+
+/// The default times.
+const SHIPPED: &str = include_str!("../../../../../lab/service-times.toml");
 
 /// A file of service times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ServiceTimes {
+#[non_exhaustive]
+pub struct Calibration {
     /// A client's statement.
     pub statement: Span,
     /// A request or message handled.
@@ -28,6 +33,12 @@ pub struct ServiceTimes {
     pub sync: Span,
     /// How many requests are handled at once.
     pub cores: usize,
+    /// See [`WorkCosts::seek`].
+    #[serde(default)]
+    pub seek: Span,
+    /// See [`WorkCosts::idle_statement`].
+    #[serde(default)]
+    pub idle_statement: Span,
 }
 
 /// Why a file of service times is of no use.
@@ -41,20 +52,12 @@ pub enum ServiceError {
     Text(String, toml::de::Error),
 }
 
-impl ServiceTimes {
-    /// Reads a file, or the shipped service times if the name is empty.
+impl Calibration {
+    /// Reads a protocol's times from a file, or from the shipped one if the name is empty.
     ///
     /// # Errors
     /// When the file is unreadable or invalid.
-    pub fn load(file: &str) -> Result<Self, ServiceError> {
-        Self::load_for(file, Protocol::default())
-    }
-
-    /// The same, with the times of a protocol.
-    ///
-    /// # Errors
-    /// When the file is unreadable or invalid.
-    pub fn load_for(file: &str, protocol: Protocol) -> Result<Self, ServiceError> {
+    pub fn load(file: &str, protocol: Protocol) -> Result<Self, ServiceError> {
         let shipped = file.is_empty();
         let text = if shipped { Ok(SHIPPED.to_owned()) } else { text_file::read(Path::new(file)) };
         let text = text.map_err(|error| ServiceError::File(file.to_owned(), error))?;
@@ -73,28 +76,19 @@ impl ServiceTimes {
     }
 }
 
-impl fmt::Display for ServiceTimes {
+impl fmt::Display for Calibration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { statement, request, row_read, row_written, sync, cores } = self;
-        writeln!(f, "statement = \"{statement}\"")?;
-        writeln!(f, "request = \"{request}\"")?;
-        writeln!(f, "row-read = \"{row_read}\"")?;
-        writeln!(f, "row-written = \"{row_written}\"")?;
-        writeln!(f, "sync = \"{sync}\"")?;
-        write!(f, "cores = {cores}")
+        writeln!(f, "{}", ServiceTimes::from(*self))?;
+        writeln!(f, "seek = \"{}\"", self.seek)?;
+        write!(f, "idle-statement = \"{}\"", self.idle_statement)
     }
 }
 
-impl From<ServiceTimes> for CostModel {
-    fn from(times: ServiceTimes) -> Self {
-        Self {
-            statement: times.statement.0,
-            request: times.request.0,
-            row_read: times.row_read.0,
-            row_written: times.row_written.0,
-            sync: times.sync.0,
-            cores: times.cores,
-        }
+impl From<Calibration> for WorkCosts {
+    fn from(times: Calibration) -> Self {
+        let mut costs = Self::from(CostModel::from(ServiceTimes::from(times)));
+        (costs.seek, costs.idle_statement) = (times.seek.0, times.idle_statement.0);
+        costs
     }
 }
 
@@ -104,21 +98,28 @@ mod tests {
 
     #[test]
     fn calvin_may_have_times_of_its_own() {
-        let common = ServiceTimes::load("").expect("valid");
+        let common = Calibration::load("", Protocol::TwoPhase).expect("valid");
         let parse =
-            |extra: &str, protocol| ServiceTimes::parse(&format!("{common}\n{extra}"), protocol);
+            |extra: &str, protocol| Calibration::parse(&format!("{common}\n{extra}"), protocol);
         assert_eq!(parse("", Protocol::Calvin), Ok(common));
         let own = "[calvin]\ncores = 99";
         assert_eq!(parse(own, Protocol::TwoPhase), Ok(common));
-        assert_eq!(parse(own, Protocol::Calvin), Ok(ServiceTimes { cores: 99, ..common }));
+        assert_eq!(parse(own, Protocol::Calvin), Ok(Calibration { cores: 99, ..common }));
         assert!(parse("[calvin]\ncoers = 9", Protocol::TwoPhase).is_err());
     }
 
     #[test]
+    fn a_file_of_a_released_version_has_no_costs_for_seeks_and_idle_nodes() {
+        let released = ServiceTimes::load("").expect("valid");
+        let parsed = Calibration::parse(&released.to_string(), Protocol::TwoPhase).expect("valid");
+        assert_eq!(WorkCosts::from(parsed), CostModel::from(released).into());
+    }
+
+    #[test]
     fn the_shipped_file_is_one_and_is_written_as_it_is_read() {
-        let shipped = ServiceTimes::load("").expect("valid");
+        let shipped = Calibration::load("", Protocol::TwoPhase).expect("valid");
         assert!(shipped.cores > 0);
-        assert_eq!(toml::from_str::<ServiceTimes>(&shipped.to_string()), Ok(shipped));
+        assert_eq!(toml::from_str::<Calibration>(&shipped.to_string()), Ok(shipped));
         let error = ServiceTimes::load("/nowhere.toml").expect_err("none").to_string();
         assert!(error.starts_with("/nowhere.toml: "), "{error}");
     }
