@@ -107,7 +107,7 @@ pub(super) async fn on_vote(
         request.leadership_transfer = true;
     }
     let _in_order = group.lease.serialize_support().await;
-    let (response, prior) = group.lease.vote(instance, candidate, request).await?;
+    let (response, prior) = group.lease.vote(instance, (candidate, Some(epoch)), request).await?;
     // A vote can include a promise to support the candidate's leader lease (`raft::lease`). If the
     // candidate loses, the voter must withdraw that support, which interrupts the leases of all
     // leaders on the candidate's node. So promise only in a leadership transfer, where the

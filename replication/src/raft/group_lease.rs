@@ -118,15 +118,18 @@ impl GroupLease {
     /// Passes another replica's vote request to Raft. Returns Raft's response, and bounds on the
     /// earlier leases that the candidate must wait out if it wins. The caller must hold
     /// [`Self::serialize_support`].
+    ///
+    /// `epoch` is the candidate's, as the request names it. This node may not have heard from the
+    /// candidate's node, and would then withdraw the support that it gave with an early vote.
     pub(super) async fn vote(
         &self,
         instance: &Instance,
-        candidate: NodeId,
+        (candidate, epoch): (NodeId, Option<Epoch>),
         request: VoteRequest<RaftTypes>,
     ) -> Result<(VoteResponse<RaftTypes>, PriorLeases), RaftError<RaftTypes>> {
         // `prior` tells the candidate when the old leader's lease ends. Withdraw support before
         // voting, so that this voter cannot help to extend that lease afterwards.
-        let (prior, suspension) = self.withdraw_support(instance, candidate);
+        let (prior, suspension) = self.withdraw_support(instance, candidate, epoch);
         let response = instance.raft.vote(request).await?;
         if !response.vote_granted {
             self.resume(instance, suspension);
@@ -138,8 +141,12 @@ impl GroupLease {
     /// node, this replica also stops serving as the leader. Returns upper bounds on earlier
     /// leaders' lease expiries and timestamps, and a token with which [`Self::resume`] lets this
     /// replica serve again.
-    fn withdraw_support(&self, instance: &Instance, candidate: NodeId) -> (PriorLeases, u64) {
-        let epoch = self.leases.detector.epoch_of(candidate);
+    fn withdraw_support(
+        &self,
+        instance: &Instance,
+        candidate: NodeId,
+        epoch: Option<Epoch>,
+    ) -> (PriorLeases, u64) {
         self.update(|State { binding, tenure, .. }, promises| {
             if candidate != self.node {
                 let highest = tenure.relinquish(instance.leader_term());
@@ -224,7 +231,7 @@ impl GroupLease {
         detector.heartbeat_due.notify_one();
         let (vote_term, reported) = self.state().prior;
         let in_order = self.serialize_support().await;
-        let (own, _) = self.withdraw_support(instance, self.node);
+        let (own, _) = self.withdraw_support(instance, self.node, Some(detector.epoch()));
         drop(in_order);
         let prior = if vote_term == term { reported.and(own) } else { own };
         wait_until_after(&*detector.env, &**clock, prior.until).await;

@@ -27,7 +27,8 @@
 //!
 //! # Caveats
 //!
-//! * Early votes are rare under load, because the target has seldom acknowledged `L` by step 1.
+//! * The leader waits up to a heartbeat interval for a moment at which the target has acknowledged the
+//!   whole log. Under heavier load there is none, and so there are no early votes.
 //! * A target that does not get a majority of early votes in time asks for votes as in Raft. That
 //!   is always the case during joint consensus.
 //! * If the target fails, the other voters start an ordinary election after their timeout.
@@ -75,15 +76,15 @@ impl Handover {
         Self { group, instance, is_taking_over: watch::Sender::new(false), inherited: None.into() }
     }
 
-    /// Waits briefly for a follower to get the entries that are in the log now.
+    /// Waits briefly for a moment at which a follower has the whole log, which permits early votes.
     pub(super) async fn await_catch_up(&self, to: NodeId) {
-        let last = self.instance.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         let is_done = |metrics: &RaftMetrics<RaftTypes>| {
             metrics.state != ServerState::Leader
-                || matched(metrics, to).is_some_and(|at| at.index >= last)
+                || matched(metrics, to).map(|at| at.index) >= metrics.last_log_index
         };
-        let wait = self.instance.raft.wait(Some(self.group.timing.heartbeat));
-        let _ = wait.metrics(is_done, "the new leader has the log").await;
+        let wait = self.instance.raft.wait(None);
+        let caught_up = wait.metrics(is_done, "the new leader has the log");
+        let _ = self.group.env.timeout(self.group.timing.heartbeat, caught_up).await;
     }
 
     /// Step 1: starts a transfer, or repeats the announcement of one. The leader relinquishes its
@@ -176,7 +177,9 @@ impl Handover {
         let vote = Vote::new(term, to.get());
         let request = VoteRequest { vote, last_log_id: Some(last), leadership_transfer: true };
         let in_order = group.lease.serialize_support().await;
-        let Ok((response, prior)) = group.lease.vote(instance, to, request).await else { return };
+        let Ok((response, prior)) = group.lease.vote(instance, (to, epoch), request).await else {
+            return;
+        };
         if !response.vote_granted || response.last_log_id != Some(last) {
             return;
         }

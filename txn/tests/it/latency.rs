@@ -33,7 +33,7 @@ fn commits_and_reads_take_what_their_messages_and_their_wait_do() {
 
 /// How much longer than before and after it a write takes at most while leadership passes from node
 /// 1 to `to`, for each gateway. Each has writers that hardly rest.
-async fn longest_waits(cluster: &Arc<Cluster>, to: u64) -> Vec<(u64, Duration)> {
+async fn longest_waits(cluster: &Arc<Cluster>, to: u64, phase: Duration) -> Vec<(u64, Duration)> {
     const WRITERS: u64 = 2;
     let begin = cluster.world.moment();
     let at = |ms| begin.plus(millis(ms));
@@ -58,7 +58,7 @@ async fn longest_waits(cluster: &Arc<Cluster>, to: u64) -> Vec<(u64, Duration)> 
     }
     let transfer = async {
         let node = cluster.node(3);
-        node.env().sleep(millis(2_500)).await;
+        node.env().sleep(millis(2_500) + phase).await;
         node.transfer_leader(TabletId::new(2), NodeId::new(to)).await.expect("transferred");
     };
     let (writes, ()) = join(join_all(writers), transfer).await;
@@ -77,13 +77,15 @@ async fn longest_waits(cluster: &Arc<Cluster>, to: u64) -> Vec<(u64, Duration)> 
 #[test]
 #[ignore = "long: .ci/full runs it"]
 fn leadership_passes_quickly_under_load() {
-    for (topology, to) in [("us-eu-3", 2), ("us-eu-3", 3), ("world-10", 2), ("metro-3", 3)] {
+    let cases = [("us-eu-3", 2), ("us-eu-3", 3), ("world-10", 2), ("metro-3", 2), ("metro-3", 3)];
+    let phases = |case| [0, 3].map(|phase| (case, millis(phase)));
+    for ((topology, to), phase) in cases.into_iter().flat_map(phases) {
         run(1, topology, Duration::ZERO, |cluster| async move {
             cluster.create_tablet(1).await;
             let pairs = [(1, 2), (2, 3), (1, 3)];
             let longest = pairs.map(|(a, b)| cluster.round_trip(a, b)).into_iter().max();
             let longest = longest.expect("three");
-            for (gateway, wait) in longest_waits(&cluster, to).await {
+            for (gateway, wait) in longest_waits(&cluster, to, phase).await {
                 // Who asks the old leader is sent to the new one.
                 let redirected = cluster.round_trip(gateway, 1);
                 let gap = wait.saturating_sub(redirected);
