@@ -174,3 +174,31 @@ fn a_heartbeat_just_before_a_vote_cannot_extend_the_old_lease() {
         assert_eq!(replica.group.lease.support_successor(old_leader, epoch, term), None);
     });
 }
+
+#[test]
+fn a_member_takes_over_the_shared_reservation_and_an_entry_ends_it() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        let (host, leader, _) = &nodes[0];
+        let term = leader.leader_term().unwrap();
+        leader.start_term(term).await.unwrap();
+        let joined = || {
+            let shared = host.shared_reservation();
+            assert!(leader.join(term, leader.applied(), &shared));
+            shared
+        };
+        let at = leader.group.node_leases.clock.now().latest.plus(Duration::from_millis(10));
+        assert!(leader.highest_reserved() < at);
+
+        let shared = joined();
+        assert!(!shared.extend(at.plus(Duration::from_secs(3_600))), "beyond the lease");
+        assert!(shared.extend(at));
+        assert_eq!(leader.highest_reserved(), at);
+        assert!(!shared.extend(at), "after the member has used its lease");
+
+        let shared = joined();
+        assert!(shared.extend(at));
+        write(leader, 1).await;
+        assert!(!shared.extend(at), "after the member has applied an entry");
+    });
+}
