@@ -162,6 +162,7 @@ async fn a_new_order_at_home_takes_one_round_of_replication_in_every_region() {
     let text = r#"
 warm-up = "1s"
 duration = "2s"
+service = "free"
 [workload]
 name = "tpcc"
 warehouses = 3
@@ -178,6 +179,6 @@ procedures = [false, true]
     assert_eq!(orders.len(), 6);
     for row in orders {
         let quorum = if row["region"] == "us-west" { 66.0 } else { 64.0 };
-        assert!((quorum..quorum * 1.1).contains(&number(row, "p50_ms")), "{row:?}");
+        assert!((quorum..quorum * 1.02).contains(&number(row, "p50_ms")), "{row:?}");
     }
 }

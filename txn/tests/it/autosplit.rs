@@ -294,19 +294,33 @@ fn tablets_merge_after_the_crash_of_whoever_leads_them() {
 
 #[test]
 #[ignore = "long: .ci/full runs it"]
-fn a_hand_that_splits_where_two_are_being_merged_has_its_way() {
+fn a_manual_split_wins_over_a_merge_at_the_same_key() {
+    async fn split_automatically(cluster: &Cluster) -> (Arc<Node>, Vec<TabletId>) {
+        let node = filled(cluster, 20).await;
+        let mut right = table_range(TABLE);
+        right.start = key(10);
+        let placed = node.place(&right, PlacementChange::default()).await.expect("placed");
+        (node, placed)
+    }
     let splits =
         SplitOptions { split_size: Some(1 << 20), merge_after: Some(SECOND * 20), ..off() };
     let mut found_merged = 0;
     for seed in 0..16 {
-        let setup = Setup { seed, topology: "us-eu-3", ..with(splits) };
-        found_merged += run_setup(setup, |cluster| async move {
-            let node = filled(&cluster, 20).await;
-            let mut right = table_range(TABLE);
-            right.start = key(10);
-            let by_itself = node.place(&right, PlacementChange::default()).await.expect("placed");
-            let pause = SECOND * 20 + SECOND / 5 * u32::try_from(seed).expect("few");
-            node.env().sleep(pause).await;
+        let setup = || Setup { seed, topology: "us-eu-3", ..with(splits) };
+        // An idle node measures its tablets less often, so a first run finds the time of the merge.
+        let merged_after = run_setup(setup(), |cluster| async move {
+            let (node, _) = split_automatically(&cluster).await;
+            let began = cluster.world.moment();
+            while count(&node).await > 1 {
+                node.env().sleep(SECOND / 10).await;
+            }
+            cluster.world.moment().since(began)
+        });
+        assert!((SECOND * 20..SECOND * 30).contains(&merged_after), "{merged_after:?}");
+        found_merged += run_setup(setup(), |cluster| async move {
+            let (node, by_itself) = split_automatically(&cluster).await;
+            let earlier = SECOND / 8 * u32::try_from(seed).expect("few");
+            node.env().sleep(merged_after.saturating_sub(earlier)).await;
             let by_hand = cluster.node(3).split(key(10)).await.expect("split");
             sleep(&node, 100).await;
             let tablets = node.tablets(&table_range(TABLE)).await.expect("known");
