@@ -139,6 +139,7 @@ async fn certificates_are_replaced_without_a_stop_or_a_change_of_the_password() 
     }
     for (parameters, is_accepted) in [
         ("sslmode=verify-full", true),
+        ("sslmode=verify-full&channel_binding=require", true),
         ("sslmode=require&sslrootcert=", true),
         ("sslmode=verify-ca&sslrootcert=old.crt", false),
         ("sslmode=disable", false),

@@ -13,6 +13,7 @@ use meridian_replication::net::{GrpcTransport, NetError, Registry, Transport};
 use meridian_storage::{Identity, NodeId, SimulatedDisk};
 use meridian_tests::support::{PASSWORD, Raw, SecureCluster, connect, eventually, real_time};
 use meridian_truetime::{Env, SystemClock, TrueTime};
+use tokio_postgres::config::ChannelBinding;
 use tokio_postgres::{Client, Error};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -128,6 +129,8 @@ async fn clients_need_tls_and_a_password(cluster: &SecureCluster) {
     assert_eq!(code(ann.batch_execute("SELECT set_config('role', 'admin', false)").await), "42501");
 
     let mut config = cluster.config(2, "ann", "second secret");
+    config.channel_binding(ChannelBinding::Require);
+    assert_eq!(code(cluster.connect_with(&config).await), "ok");
     assert_eq!(code(cluster.connect_with(config.options("-c role=admin")).await), "42501");
 
     // A session of a dropped role has no privileges, not even those of a new role with its name.

@@ -10,9 +10,9 @@ use pgwire::messages::startup::Authentication;
 use rustls::ServerConfig;
 
 use super::Socket;
-use super::error::{End, Violation};
+use super::error::End;
 use super::frontend::sasl_response;
-use super::scram::{Exchange, MECHANISM};
+use super::scram::Offer;
 
 /// What a port needs to require TLS and passwords.
 #[derive(Clone, Debug)]
@@ -36,26 +36,22 @@ fn tell(wire: &mut Socket, message: &Authentication) -> Result<(), End> {
 }
 
 /// Has the client prove that it knows the user's password. An unknown user goes through the same exchange.
+/// `certificate` is the one that the client was shown, for channel binding.
 pub async fn authenticate(
     wire: &mut Socket,
     engine: &Engine,
     administrator: &Administrator,
     user: &str,
+    certificate: Option<&[u8]>,
 ) -> Result<(), End> {
     let stored = engine.verifier(administrator, user).await.map_err(End::Fatal)?;
     let decoy = administrator.password.decoy(user);
     let verifier: Verifier = stored.unwrap_or(decoy);
-    let first = ask(wire, Authentication::SASL(vec![MECHANISM.to_owned()])).await?;
-    // The mechanism, a zero byte, the length of the rest, and the rest.
-    let first =
-        first.strip_prefix(MECHANISM.as_bytes()).and_then(|rest| rest.strip_prefix(&[0])?.get(4..));
-    let first = first
-        .ok_or(Violation::malformed("client selected an invalid SASL authentication mechanism"))?;
-    let env = wire.env();
-    let nonce = [env.secret(), env.secret(), env.secret()].map(u64::to_be_bytes);
-    let exchange = Exchange::begin(verifier, first, nonce.as_flattened())?;
+    let offer = Offer::new(certificate);
+    let first = ask(wire, Authentication::SASL(offer.mechanisms())).await?;
+    let exchange = offer.begin(&verifier, &first).map_err(End::Fatal)?;
     let last = ask(wire, Authentication::SASLContinue(exchange.challenge.clone().into())).await?;
-    match exchange.finish(&last)? {
+    match exchange.finish(&last).map_err(End::Fatal)? {
         Some(signature) => tell(wire, &Authentication::SASLFinal(signature.into())),
         None => {
             tracing::info!(?user, "password authentication failed");

@@ -44,6 +44,7 @@ mod pending;
 mod rows;
 mod scram;
 mod startup;
+mod tls;
 mod wire;
 
 pub use authentication::Security;
@@ -58,7 +59,6 @@ use meridian_truetime::{Env, EnvironmentExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio_rustls::TlsAcceptor;
 
 use self::cancel::{Cancel, Sessions};
 use self::connection::Connection;
@@ -112,6 +112,7 @@ pub struct FrontEnd {
     places: Arc<Semaphore>,
     pending: Arc<Pending>,
     security: Option<Arc<Security>>,
+    channel_binding: bool,
     shutdown: watch::Receiver<bool>,
 }
 
@@ -133,6 +134,7 @@ impl FrontEnd {
             places: Arc::new(Semaphore::new(limits.sessions)),
             pending: Arc::default(),
             security: None,
+            channel_binding: false,
             shutdown,
         }
     }
@@ -144,6 +146,11 @@ impl FrontEnd {
             self.limits.startup = self.limits.startup.min(AUTHENTICATION);
         }
         Self { security: security.map(Arc::new), ..self }
+    }
+
+    /// The same front end, which offers SCRAM with channel binding if `channel_binding` is set.
+    pub(crate) fn with_channel_binding(self, channel_binding: bool) -> Self {
+        Self { channel_binding, ..self }
     }
 
     /// Accepts clients until the server stops.
@@ -217,9 +224,12 @@ impl FrontEnd {
     async fn negotiate(&self, wire: &mut Socket, from: SocketAddr) -> Result<Opened, End> {
         let mut encryption =
             if self.security.is_some() { Encryption::Required } else { Encryption::Unavailable };
+        let mut certificate = None;
         loop {
             match (startup::negotiate(wire, encryption).await?, &self.security) {
-                (Request::Session(wishes), _) => return self.open(wishes, wire, from).await,
+                (Request::Session(wishes), _) => {
+                    return self.open(wishes, wire, from, certificate.as_deref()).await;
+                }
                 (Request::Cancel { pid, secret }, _) => {
                     self.sessions.cancel(pid, secret);
                     return Err(End::Gone);
@@ -229,12 +239,13 @@ impl FrontEnd {
                     // During the handshake no error can be sent to the client.
                     let closed = self.wire(tokio::io::empty(), tokio::io::sink());
                     let (reader, writer) = std::mem::replace(wire, closed).into_halves();
-                    let accepted = TlsAcceptor::from(Arc::clone(&security.tls))
-                        .accept(tokio::io::join(reader, writer));
-                    let (reader, writer) = tokio::io::split(accepted.await.map_err(|error| {
+                    let accepted = tls::accept(&security.tls, tokio::io::join(reader, writer));
+                    let (stream, shown) = accepted.await.map_err(|error| {
                         tracing::info!(%error, "the TLS handshake with a client failed");
                         End::Gone
-                    })?);
+                    })?;
+                    certificate = shown.filter(|_| self.channel_binding);
+                    let (reader, writer) = tokio::io::split(stream);
                     (*wire, encryption) = (self.wire(reader, writer), Encryption::Active);
                 }
             }
@@ -247,13 +258,15 @@ impl FrontEnd {
         wishes: Startup,
         wire: &mut Socket,
         from: SocketAddr,
+        certificate: Option<&[u8]>,
     ) -> Result<Opened, End> {
         let (engine, env) = (self.node)().ok_or_else(|| {
             End::fatal(SqlState::CANNOT_CONNECT_NOW, "the node behind this port is stopped")
         })?;
         wishes.offer_protocol(&mut wire.output);
         if let Some(security) = &self.security {
-            authentication::authenticate(wire, &engine, &security.administrator, &wishes.user)
+            let administrator = &security.administrator;
+            authentication::authenticate(wire, &engine, administrator, &wishes.user, certificate)
                 .await?;
         }
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {

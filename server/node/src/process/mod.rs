@@ -175,6 +175,8 @@ pub struct RunOptions {
     pub clock_offset: Duration,
     /// The isolation levels, the lock policy, and a protocol that overrides the configuration's.
     pub concurrency: ConcurrencyOptions,
+    /// Whether clients may bind their login to the node's certificate.
+    pub channel_binding: bool,
 }
 
 /// The same as [`run_monitored`], with all options.
@@ -199,6 +201,7 @@ pub async fn run_with(
         eprintln!("{warning}");
     }
     crate::options::warn_of_missing_levels(config.protocol, options.concurrency);
+    let channel_binding = options.channel_binding;
     let process = open(config, options, peers, computing)?;
     let (shutdown, stopping) = watch::channel(false);
     let console = monitor(Monitored {
@@ -211,7 +214,8 @@ pub async fn run_with(
     let condition = Arc::clone(&process.condition);
     let source: NodeSource = Arc::new(move || condition.engine());
     let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping)
-        .with_security(security);
+        .with_security(security)
+        .with_channel_binding(channel_binding);
     let (accepting, accepting_ended) = oneshot::channel::<()>();
     let accept = front_end.clone().serve(clients);
     let accept = async move {

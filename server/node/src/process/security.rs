@@ -23,6 +23,8 @@ pub(super) struct SecurityPart {
     key: Spanned<PathBuf>,
     administrator: Spanned<String>,
     initial_password: Spanned<PathBuf>,
+    #[serde(default)]
+    pub(super) channel_binding: bool,
 }
 
 /// The checked contents of the files that the section names.

@@ -116,6 +116,7 @@ certificate = "node{id}.crt"
 key = "node{id}.key"
 administrator = "admin"
 initial_password = "admin.scram"
+channel_binding = true
 
 [clock]
 # How far this machine's clock may be off. Keep it above the error that NTP or PTP reports.

@@ -106,6 +106,12 @@ impl Verifier {
         STANDARD.encode(&self.salt)
     }
 
+    /// The salt, `StoredKey` and `ServerKey`, with which a server runs the exchange.
+    #[must_use]
+    pub fn salt_and_keys(&self) -> (&[u8], &[u8], &[u8]) {
+        (&self.salt, &self.stored_key, &self.server_key)
+    }
+
     /// How often a client hashes the password.
     #[must_use]
     pub fn iterations(&self) -> u32 {
