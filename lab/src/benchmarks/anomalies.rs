@@ -17,6 +17,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::common::values;
+use super::loading::copy_into;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, Window, contradictions};
 use crate::checkers::Isolation;
 use crate::client::{ClientError, Environment};
@@ -129,7 +130,7 @@ impl Benchmark for Anomalies {
         let ids = 2 * part * PIECE..2 * ((part + 1) * PIECE).min(self.pairs);
         let rows: String = ids.map(|id| format!("{id}\t0\n")).collect();
         for table in self.tables() {
-            terminal.copy(&format!("COPY {table} FROM STDIN"), rows.clone()).await?;
+            copy_into(terminal, table, rows.clone()).await?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 use async_trait::async_trait;
 
 use super::common::spread;
+use super::loading::copy_into;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
 use crate::client::{ClientError, Environment};
 use crate::rng::Chance;
@@ -113,7 +114,7 @@ impl Benchmark for Micro {
         let (partition, piece) = (part / pieces, part % pieces);
         let rows = piece * PIECE..((piece + 1) * PIECE).min(self.rows);
         let rows = rows.map(|row| format!("{}\t0\n", partition * PARTITION + row));
-        terminal.copy("COPY micro FROM STDIN", rows.collect()).await.map(drop)
+        copy_into(terminal, "micro", rows.collect()).await
     }
 
     fn draw(&self, seat: &Seat, environment: &dyn Environment) -> Option<Job> {

@@ -26,6 +26,7 @@ pub mod anomalies;
 mod common;
 mod downtime;
 mod driver;
+mod loading;
 pub mod micro;
 mod open_loop;
 pub mod rows;

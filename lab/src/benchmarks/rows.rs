@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::common::spread;
+use super::loading::copy_into;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal};
 use crate::client::{ClientError, Environment};
 use crate::workloads::recorder::below;
@@ -106,7 +107,7 @@ impl Benchmark for Rows {
 
     async fn load(&self, part: u64, terminal: &mut dyn Terminal) -> Result<(), ClientError> {
         let rows = (0..self.loaded()).map(|row| format!("{}\t0\n", part * TABLET + row));
-        terminal.copy("COPY rows FROM STDIN", rows.collect()).await.map(drop)
+        copy_into(terminal, "rows", rows.collect()).await
     }
 
     fn draw(&self, seat: &Seat, environment: &dyn Environment) -> Option<Job> {

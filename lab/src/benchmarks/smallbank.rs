@@ -6,6 +6,7 @@
 use async_trait::async_trait;
 
 use super::common::{spread, values};
+use super::loading::copy_into;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
 use crate::checkers::Isolation;
 use crate::client::{ClientError, Environment};
@@ -85,10 +86,10 @@ impl Benchmark for SmallBank {
     async fn load(&self, part: u64, terminal: &mut dyn Terminal) -> Result<(), ClientError> {
         let all = part * PIECE..((part + 1) * PIECE).min(self.customers);
         let names = all.clone().map(|customer| format!("{}\t{customer}\n", name(customer)));
-        terminal.copy("COPY accounts FROM STDIN", names.collect()).await?;
+        copy_into(terminal, "accounts", names.collect()).await?;
         let balances: String = all.map(|customer| format!("{customer}\t{FIRST}\n")).collect();
-        terminal.copy("COPY savings FROM STDIN", balances.clone()).await?;
-        terminal.copy("COPY checking FROM STDIN", balances).await.map(drop)
+        copy_into(terminal, "savings", balances.clone()).await?;
+        copy_into(terminal, "checking", balances).await
     }
 
     fn draw(&self, _: &Seat, environment: &dyn Environment) -> Option<Job> {

@@ -4,6 +4,7 @@
 use async_trait::async_trait;
 
 use super::common::{spread, values};
+use super::loading::copy_into;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
 use crate::client::{ClientError, Environment};
 use crate::rng::Chance;
@@ -102,16 +103,16 @@ impl Benchmark for Tpcb {
     async fn load(&self, part: u64, terminal: &mut dyn Terminal) -> Result<(), ClientError> {
         let Some(piece) = part.checked_sub(1) else {
             let branches = (1..=self.branches).map(|branch| format!("{branch}\t0\t\\N\n"));
-            terminal.copy("COPY pgbench_branches FROM STDIN", branches.collect()).await?;
+            copy_into(terminal, "pgbench_branches", branches.collect()).await?;
             let tellers = 0..self.branches * TELLERS;
             let tellers = tellers.map(|at| format!("{}\t{}\t0\t\\N\n", at + 1, at / TELLERS + 1));
-            terminal.copy("COPY pgbench_tellers FROM STDIN", tellers.collect()).await?;
+            copy_into(terminal, "pgbench_tellers", tellers.collect()).await?;
             return Ok(());
         };
         let all = self.branches * self.accounts;
         let accounts = piece * PIECE..((piece + 1) * PIECE).min(all);
         let accounts = accounts.map(|at| format!("{}\t{}\t0\t\n", at + 1, at / self.accounts + 1));
-        terminal.copy("COPY pgbench_accounts FROM STDIN", accounts.collect()).await.map(drop)
+        copy_into(terminal, "pgbench_accounts", accounts.collect()).await
     }
 
     fn draw(&self, _: &Seat, environment: &dyn Environment) -> Option<Job> {

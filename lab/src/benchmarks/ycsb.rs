@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::common::{spread, values};
+use super::loading::copy_into;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
 use crate::client::{ClientError, Environment};
 use crate::rng::{Chance, Zipf, mixed, permuted};
@@ -200,7 +201,7 @@ impl Benchmark for Ycsb {
             let fields: Vec<String> = (0..FIELDS).map(|_| field(&mut chance)).collect();
             format!("{}\t{}\n", key(row), fields.join("\t"))
         });
-        terminal.copy("COPY usertable FROM STDIN", rows.collect()).await.map(drop)
+        copy_into(terminal, "usertable", rows.collect()).await
     }
 
     fn draw(&self, _: &Seat, environment: &dyn Environment) -> Option<Job> {

@@ -2,6 +2,7 @@
 
 use super::{DISTRICTS, Sizes};
 use crate::benchmarks::Terminal;
+use crate::benchmarks::loading::copy_into;
 use crate::client::ClientError;
 use crate::rng::Chance;
 
@@ -104,7 +105,7 @@ async fn send(
     let mut rows = rows.peekable();
     while rows.peek().is_some() {
         let piece: String = (0..PIECE).map_while(|_| rows.next()).collect();
-        terminal.copy(&format!("COPY {table} FROM STDIN"), piece).await?;
+        copy_into(terminal, table, piece).await?;
     }
     Ok(())
 }
@@ -117,7 +118,7 @@ pub(super) async fn items(sizes: Sizes, terminal: &mut dyn Terminal) -> Result<(
         let price = money(chance.between(100, 10_000));
         format!("{item}\t{image}\t{name}\t{price}\t{}\n", chance.data())
     });
-    terminal.copy("COPY item FROM STDIN", rows.collect()).await.map(drop)
+    copy_into(terminal, "item", rows.collect()).await
 }
 
 pub(super) async fn warehouse(
