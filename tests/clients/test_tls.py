@@ -5,6 +5,7 @@ import subprocess
 
 import psycopg
 import pytest
+
 from conftest import PORT, only_meridian, run
 
 

@@ -440,8 +440,8 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
 }
 
 fn check_run_options(file: &File) -> Result<RunOptions, Problem> {
-    let mut run = RunOptions::default();
-    run.channel_binding = file.security.as_ref().is_some_and(|it| it.channel_binding);
+    let channel_binding = file.security.as_ref().is_some_and(|it| it.channel_binding);
+    let mut run = RunOptions { channel_binding, ..RunOptions::default() };
     let own = &mut run.concurrency;
     own.isolation = parsed(file.isolation.as_ref(), options::isolation)?.unwrap_or_default();
     own.lock_policy = parsed(file.lock_policy.as_ref(), options::lock_policy)?.unwrap_or_default();
