@@ -17,7 +17,9 @@ class Sample:
 
 
 def _figure(value: float) -> str:
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+    """Two significant digits, because the rounds commonly differ by a tenth or more."""
+    rounded = float(f"{value:.2g}")
+    return f"{rounded:,.0f}" if rounded >= 10 else f"{value:#.2g}"
 
 
 def table(results: dict[str, dict[str, list[Sample]]]) -> str:
