@@ -59,7 +59,7 @@ impl Sizes {
             }
             let through = (Bound::Unbounded, Bound::Included(key));
             if let Some((_, size)) = buckets.range_mut::<[u8], _>(through).next_back() {
-                *size = size.map(|size| size + bytes).filter(|size| *size < 2 * BUCKET);
+                *size = size.and_then(|size| grown(size, bytes));
             }
         }
     }
@@ -141,6 +141,15 @@ impl Sizes {
 /// What one version of a row occupies.
 pub(super) fn weight(key: &[u8], value: Option<&[u8]>) -> u64 {
     (key.len() + value.map_or(0, <[u8]>::len)) as u64 + 8
+}
+
+/// The size of a bucket after a write, or `None` if it should be measured again and divided.
+///
+/// The versions of one key cannot be divided, so a bucket can stay large. It is therefore measured only
+/// at each power of two, which keeps the reading proportional to the writing.
+fn grown(size: u64, bytes: u64) -> Option<u64> {
+    let limit = (size + 1).next_power_of_two().max(2 * BUCKET);
+    Some(size + bytes).filter(|size| *size < limit)
 }
 
 /// Makes a bucket begin at `key`.

@@ -416,6 +416,25 @@ fn a_size_is_measured_in_slices_and_kept_for_the_ranges_that_are_asked_about() {
     });
 }
 
+#[test]
+fn the_history_of_one_key_is_measured_again_only_when_it_has_doubled() {
+    in_virtual_time(|env, disk| async move {
+        let store = open(&env, &disk);
+        let mut measurements = 0;
+        // 10 MB in all, which cannot be divided into buckets.
+        for version in 1..=100 {
+            let mut batch = WriteBatch::new();
+            batch.put(*b"hot", at(version), Some(vec![7; 100_000]));
+            store.commit(batch).expect("no fault");
+            let snapshot = store.snapshot().expect("readable");
+            let ask = || snapshot.size_or_measure(&KeyRange::all()).expect("readable");
+            measurements += (0..10).take_while(|_| ask().is_none()).count();
+            assert_eq!(ask(), Some(version * (3 + 8 + 100_000)));
+        }
+        assert_eq!(measurements, 4, "at first, and at 2, 4 and 8 MiB");
+    });
+}
+
 /// More versions than a scan steps over before it descends the tree again.
 #[test]
 fn keys_of_many_versions_are_passed_in_both_directions() {
