@@ -37,39 +37,47 @@ fn ten(power: i64) -> BigInt {
     BigInt::from(10).pow(u32::try_from(power).unwrap_or_default())
 }
 
+/// Like [`ten`] without allocating, for a power of at most 38.
+fn small_power_of_ten(power: i64) -> i256 {
+    i256::from_i128(10_i128.pow(u32::try_from(power).unwrap_or_default()))
+}
+
 /// Encodes a number with its scale.
 ///
 /// # Errors
 /// If it has too many digits.
 pub fn pack(number: &BigDecimal) -> Result<i256, SqlError> {
     let shown = number.fractional_digit_count().clamp(0, DIGITS.into());
-    let rounded = number.with_scale_round(DIGITS.into(), RoundingMode::HalfUp);
-    let (digits, _) = rounded.into_bigint_and_exponent();
-    let mark = BigInt::from(shown + 1);
-    let digits =
-        if digits.sign() == Sign::Minus { digits * MARK - mark } else { digits * MARK + mark };
-    let bytes = digits.to_signed_bytes_le();
-    if digits.magnitude() >= ten(76).magnitude() {
-        return Err(too_long());
-    }
-    let fill = if digits.sign() == Sign::Minus { 0xff } else { 0 };
-    let mut all = [fill; 32];
-    all[..bytes.len().min(32)].copy_from_slice(&bytes[..bytes.len().min(32)]);
-    Ok(i256::from_le_bytes(all))
+    let (digits, _) =
+        number.with_scale_round(shown, RoundingMode::HalfUp).into_bigint_and_exponent();
+    let (bytes, is_negative) = (digits.to_signed_bytes_le(), digits.sign() == Sign::Minus);
+    let mut all = [if is_negative { 0xff } else { 0 }; 32];
+    all.get_mut(..bytes.len()).ok_or_else(too_long)?.copy_from_slice(&bytes);
+    let unit = small_power_of_ten(i64::from(DIGITS) - shown).wrapping_mul(i256::from_i128(MARK));
+    let limit = small_power_of_ten(38).wrapping_mul(small_power_of_ten(38));
+    let scaled = i256::from_le_bytes(all).checked_mul(unit);
+    let scaled = scaled.filter(|it| it.wrapping_abs() < limit).ok_or_else(too_long)?;
+    let mark = i256::from(shown + 1);
+    Ok(if is_negative { scaled.wrapping_sub(mark) } else { scaled.wrapping_add(mark) })
 }
 
-/// The digits of a kept number as it is shown, and how many are behind the point.
+/// The displayed digits of an encoded number, and how many of them are after the point.
 pub(crate) fn unpack(kept: i256) -> (i256, i8) {
-    let (hundred, ten) = (i256::from_i128(MARK), i256::from_i128(10));
-    let mark = kept.wrapping_rem(hundred).wrapping_abs().to_i128().unwrap_or_default();
-    let (mut digits, mut scale) = (kept.wrapping_div(hundred), DIGITS);
-    let shown = i8::try_from(mark - 1).unwrap_or(DIGITS);
-    while scale > shown.max(0) {
-        if mark == 0 && digits.wrapping_rem(ten) != i256::ZERO {
-            break;
+    let hundred = i256::from_i128(MARK);
+    let mut digits = kept.wrapping_div(hundred);
+    let mark = kept.wrapping_sub(digits.wrapping_mul(hundred)).wrapping_abs().as_i128();
+    if mark > 0 {
+        let scale = i8::try_from(mark - 1).unwrap_or(DIGITS).min(DIGITS);
+        return (digits.wrapping_div(small_power_of_ten((DIGITS - scale).into())), scale);
+    }
+    // Divisions of 256 bits are slow, so trailing zeros are removed by binary search.
+    let mut scale = DIGITS;
+    for zeros in [32_i8, 16, 8, 4, 2, 1] {
+        let divisor = small_power_of_ten(zeros.into());
+        if zeros <= scale && digits.wrapping_rem(divisor) == i256::ZERO {
+            digits = digits.wrapping_div(divisor);
+            scale -= zeros;
         }
-        digits = digits.wrapping_div(ten);
-        scale -= 1;
     }
     (digits, scale)
 }
@@ -192,6 +200,30 @@ mod tests {
             );
         }
         assert!(pack(&number("1e38")).is_err());
+    }
+
+    #[test]
+    fn every_scale_is_restored_or_inferred() {
+        for scale in 0..=DIGITS {
+            for digits in [7_i64, -7, i64::MAX] {
+                let kept = pack(&BigDecimal::new(digits.into(), scale.into())).expect("short");
+                assert_eq!(unpack(kept), (i256::from(digits), scale));
+                assert_eq!(unpack(plain(kept)), (i256::from(digits), scale));
+            }
+        }
+        assert_eq!(unpack(i256::ZERO), (i256::ZERO, 0));
+    }
+
+    #[test]
+    fn numbers_are_rounded_before_their_length_is_checked() {
+        for sign in ["", "-"] {
+            let largest = format!("{sign}{}.{}", "9".repeat(38), "9".repeat(36));
+            let (digits, scale) = unpack(pack(&number(&format!("{largest}4"))).expect("short"));
+            assert_eq!((digits.to_string(), scale), (largest.replace('.', ""), DIGITS));
+            for text in [format!("{largest}5"), format!("{sign}1e39"), format!("{sign}1e200")] {
+                assert!(pack(&number(&text)).is_err(), "{text}");
+            }
+        }
     }
 
     #[test]
