@@ -30,6 +30,7 @@ struct Class {
 }
 
 impl Class {
+    #[inline]
     const fn of_size(size: usize) -> Self {
         let last = size.saturating_sub(1);
         // The sizes of this class and its neighbours differ by `1 << shift`, which is at least `ALIGN`.
@@ -38,10 +39,12 @@ impl Class {
         Self { index: (shift - ALIGN.ilog2()) as usize * 4 + steps, size: (steps + 1) << shift }
     }
 
+    #[inline]
     fn of(layout: Layout) -> Option<Self> {
         (layout.size() <= LARGEST && layout.align() <= ALIGN).then(|| Self::of_size(layout.size()))
     }
 
+    #[inline]
     fn layout(self) -> Layout {
         // SAFETY: `ALIGN` is a power of two, and the size is at most `LARGEST`.
         unsafe { Layout::from_size_align_unchecked(self.size, ALIGN) }
