@@ -430,14 +430,35 @@ impl DataSnapshot {
         reading(|| self.inner.sizes.of(self, range))
     }
 
+    /// As [`DataSnapshot::size_of`] for each range, but it stops reading after a few mebibytes. The parts that
+    /// are left count with their last measurement, if any, and with most of the writes since.
+    ///
+    /// # Errors
+    /// As for [`DataSnapshot::get`].
+    pub fn estimated_sizes<'r>(
+        &self,
+        mut ranges: impl Iterator<Item = &'r KeyRange>,
+    ) -> Result<Vec<u64>, StorageError> {
+        reading(|| self.inner.sizes.estimate(self, &mut ranges))
+    }
+
+    /// Measures a mebibyte or two of the parts of a range whose size is unknown. Returns false if there are none.
+    ///
+    /// # Errors
+    /// As for [`DataSnapshot::get`].
+    pub fn measure_next(&self, range: &KeyRange) -> Result<bool, StorageError> {
+        reading(|| self.inner.sizes.measure_next(self, range))
+    }
+
     /// The keys that divide a range into at most `parts` parts of similar size, each of about `min_bytes` or
-    /// more. It reads nothing, and divides only what [`DataSnapshot::size_of`] has measured before.
+    /// more. It reads nothing, and divides only what has been measured before.
     #[must_use]
     pub fn split_points(&self, range: &KeyRange, parts: u64, min_bytes: u64) -> Vec<Vec<u8>> {
         self.inner.sizes.split_points(range, parts, min_bytes)
     }
 
-    /// Takes the ranges that [`DataSnapshot::split_points`] was asked about, and that were not fully measured.
+    /// Takes the ranges that [`DataSnapshot::split_points`] or [`DataSnapshot::estimated_sizes`] was asked
+    /// about, and that were not fully measured.
     #[must_use]
     pub fn take_unmeasured(&self) -> Vec<KeyRange> {
         std::mem::take(&mut self.inner.sizes.unmeasured())

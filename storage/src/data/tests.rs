@@ -435,6 +435,42 @@ fn the_history_of_one_key_is_measured_again_only_when_it_has_doubled() {
     });
 }
 
+#[test]
+fn an_estimate_reads_little_and_leaves_the_rest_to_a_later_measurement() {
+    in_virtual_time(|env, disk| async move {
+        let store = open(&env, &disk);
+        let middle = 200_u32.to_be_bytes();
+        let halves = [KeyRange::new([], Some(middle.to_vec())), KeyRange::new(middle, None)];
+        let write = |ts| {
+            let mut batch = WriteBatch::new();
+            for row in 0..400_u32 {
+                batch.put(row.to_be_bytes(), at(ts), Some(vec![7; 40_000]));
+            }
+            store.commit(batch).expect("no fault");
+            store.snapshot().expect("readable")
+        };
+        let half = 200 * (4 + 8 + 40_000);
+        // Returns the sizes, and how many versions were read for them.
+        let estimate = |snapshot: &DataSnapshot| {
+            merge::STEPS.set(0);
+            (snapshot.estimated_sizes(halves.iter()).expect("readable"), merge::STEPS.get())
+        };
+        let snapshot = write(1);
+        let (sizes, read) = estimate(&snapshot);
+        assert!(sizes[0] == half && sizes[1] < half && read < 250, "{sizes:?} after {read}");
+        assert_eq!(snapshot.take_unmeasured(), halves[1..]);
+        while snapshot.measure_next(&halves[1]).expect("readable") {}
+        let inside = KeyRange::new(5_u32.to_be_bytes(), Some(9_u32.to_be_bytes().to_vec()));
+        assert!(!snapshot.measure_next(&inside).expect("readable"));
+        assert_eq!(estimate(&snapshot), (vec![half; 2], 0));
+
+        write(2);
+        let (sizes, read) = estimate(&write(3));
+        assert_eq!(sizes, [3 * half; 2], "buckets that have grown too large keep their counts");
+        assert!(read < 250, "{read}");
+    });
+}
+
 /// More versions than a scan steps over before it descends the tree again.
 #[test]
 fn keys_of_many_versions_are_passed_in_both_directions() {

@@ -46,7 +46,8 @@ pub struct TabletStatus {
     pub applied_index: u64,
     /// The timestamp of the last write that this replica has applied.
     pub last_write: Timestamp,
-    /// The approximate size of its rows in bytes, with all their versions.
+    /// The approximate size of its rows in bytes, with all their versions. It can be far off until the
+    /// node has measured the replica, which a report starts in the background.
     pub size_bytes: u64,
     /// The rate of reads and writes over
     /// [`SplitOptions::load_window`](crate::SplitOptions::load_window), if this replica is the

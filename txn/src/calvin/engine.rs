@@ -192,21 +192,19 @@ impl Maintenance for SequencerMaintenance {
             node.engine.layout.locate(&mut tablet);
             tablets.push(tablet);
         }
-        let status = |descriptor: TabletDescriptor| {
-            let size_bytes = view.size_of(&descriptor.range)?;
-            Ok(TabletStatus {
-                descriptor,
-                node: node.id(),
-                leader: None,
-                term: 0,
-                last_index: through.as_nanos(),
-                applied_index: through.as_nanos(),
-                last_write: calvin.last(),
-                size_bytes,
-                requests_per_second: None,
-            })
+        let sizes = view.estimated_sizes(tablets.iter().map(|tablet| &tablet.range))?;
+        let status = |(descriptor, size_bytes)| TabletStatus {
+            descriptor,
+            node: node.id(),
+            leader: None,
+            term: 0,
+            last_index: through.as_nanos(),
+            applied_index: through.as_nanos(),
+            last_write: calvin.last(),
+            size_bytes,
+            requests_per_second: None,
         };
-        tablets.into_iter().map(status).collect()
+        Ok(tablets.into_iter().zip(sizes).map(status).collect())
     }
 
     fn locks(&self, _: &Node) -> Vec<TabletLock> {

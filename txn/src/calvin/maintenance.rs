@@ -43,7 +43,7 @@ pub(crate) fn start(
     node.spawn_vital("the epoch announcer", closing::announce(Weak::clone(&weak), epochs));
     node.spawn_vital("the epoch relay", closing::relay(Weak::clone(&weak)));
     node.spawn_vital("the sequencer upkeep", run(Weak::clone(&weak), retention));
-    node.env().compute(measure_sizes(Weak::clone(&weak)));
+    node.env().compute(sizes::run(Weak::clone(&weak)));
     node.env().compute(node.watchdog().vital("garbage collection", collect(weak, retention)));
 }
 
@@ -69,15 +69,6 @@ async fn run(node: Weak<Node>, retention: Duration) {
         compare_digests(calvin, &node);
         if let Err(error) = truncate_logs(calvin, &node, retention) {
             tracing::debug!(%error, "could not truncate the sequencer log");
-        }
-    }
-}
-
-/// Measures the ranges that aggregates read, so that the next large one is divided among threads.
-async fn measure_sizes(node: Weak<Node>) {
-    while let Some(node) = tick_after(INTERVAL, &node).await {
-        if let Err(error) = sizes::measure_requested(&node).await {
-            tracing::debug!(%error, "could not measure the stored rows");
         }
     }
 }

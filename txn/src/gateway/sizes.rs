@@ -1,12 +1,16 @@
 //! Measures the stored size of a key range in the background.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use meridian_storage::KeyRange;
 use meridian_truetime::EnvironmentExt;
 
-use super::Node;
+use super::{Node, tick_after};
 use crate::api::Result;
+
+/// How often [`run`] looks for requests.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after reading one slice of a range, which leaves the disk to other work.
 pub(crate) const SLICE_PAUSE: Duration = Duration::from_millis(1);
@@ -28,11 +32,22 @@ pub(crate) async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>
     Ok(None)
 }
 
-/// Measures the ranges that a query could not divide because their size was unknown.
-pub(crate) async fn measure_requested(node: &Node) -> Result<()> {
+/// Measures the ranges whose size was unknown when a query divided them or a status reported them. Runs
+/// until the node stops.
+pub(crate) async fn run(node: Weak<Node>) {
+    while let Some(node) = tick_after(INTERVAL, &node).await {
+        if let Err(error) = measure_requested(&node).await {
+            tracing::debug!(%error, "could not measure the stored rows");
+        }
+    }
+}
+
+async fn measure_requested(node: &Node) -> Result<()> {
     let ranges = node.storage.data.snapshot()?.take_unmeasured();
     for range in ranges {
-        measure(node, &range).await?;
+        while node.storage.data.snapshot()?.measure_next(&range)? {
+            node.env().sleep(SLICE_PAUSE).await;
+        }
     }
     Ok(())
 }

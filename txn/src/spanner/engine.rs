@@ -15,7 +15,7 @@ use meridian_truetime_macros::async_impl;
 use super::optimistic::ReadCheck;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
-use super::tablet::reads;
+use super::tablet::{Tablet, reads};
 use super::timestamp_policy::policies::Policies;
 use super::{commit, leased_reads, reconcile, relock};
 use crate::api::{
@@ -281,13 +281,15 @@ impl Maintenance for TabletMaintenance {
     }
 
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>> {
+        let tablets = node.open_tablets();
+        let descriptors: Vec<_> = tablets.values().map(Tablet::descriptor).collect();
+        let ranges = descriptors.iter().map(|descriptor| &descriptor.range);
+        let sizes = node.storage.data.snapshot()?.estimated_sizes(ranges)?;
         let mut found = Vec::new();
-        for tablet in node.open_tablets().values() {
-            let descriptor = tablet.descriptor();
+        for ((tablet, descriptor), size_bytes) in tablets.values().zip(descriptors).zip(sizes) {
             let last_write = tablet.machine().last_write();
             let ReplicaStatus { leader, term, last_index, applied_index, .. } =
                 tablet.replica().status();
-            let size_bytes = node.storage.data.snapshot()?.size_of(&descriptor.range)?;
             found.push(TabletStatus {
                 descriptor,
                 node: node.id(),

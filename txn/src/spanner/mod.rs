@@ -55,7 +55,7 @@ use self::timestamp_policy::policies::Policies;
 use crate::api::Result;
 use crate::gateway::engine::Engine;
 use crate::gateway::startup::{self, NodeParts};
-use crate::gateway::{Node, rpc};
+use crate::gateway::{Node, rpc, sizes};
 use crate::tablets::autosplit::SplitOptions;
 use crate::tablets::map::system_tablet;
 use crate::tablets::membership::EngineSettings;
@@ -134,10 +134,11 @@ pub(crate) async fn start(
     node.spawn_vital("the transaction resolver", recovery::resolve_transactions(weak()));
     node.spawn_vital("the transaction keep-alive", recovery::send_heartbeats(weak()));
     node.spawn_vital("the closed timestamp publisher", publisher::run(weak()));
-    // These two tasks scan whole tablets, so they run on the threads for long computations.
+    // These tasks scan whole tablets, so they run on the threads for long computations.
     let (env, watchdog) = (node.env(), node.watchdog());
     env.compute(watchdog.vital("garbage collection", garbage_collection::run(weak(), retention)));
     env.compute(watchdog.vital("automatic splitting", autosplit::run(weak(), splits)));
+    env.compute(sizes::run(weak()));
     Ok(node)
 }
 

@@ -10,7 +10,7 @@ use meridian_txn::{Mode, Node, PlacementChange, SplitOptions, TabletStatus, Wait
 use rand::RngExt;
 
 use crate::checks::settle;
-use crate::cluster::{Cluster, Setup, TABLE, create_tablet, key, run_setup};
+use crate::cluster::{Cluster, Setup, TABLE, create_tablet, insert, key, run_setup};
 use crate::kv::{get, put, scan};
 use crate::transactions::begin;
 
@@ -80,6 +80,32 @@ fn a_table_that_grows_becomes_several_tablets() {
         assert!(sizes.len() >= 5, "{sizes:?}");
         assert!(sizes.iter().all(|size| *size <= LIMIT), "{sizes:?}");
         assert!(sizes.iter().sum::<u64>() > KEYS * 16, "{sizes:?}");
+    });
+}
+
+#[test]
+fn a_status_report_leaves_most_of_a_large_replica_to_be_measured_in_the_background() {
+    run_setup(with(off()), |cluster| async move {
+        cluster.create_tablet(1).await;
+        let (leader, follower) = (cluster.node(1), cluster.node(2));
+        let row = "x".repeat(1 << 20);
+        for k in 0..20 {
+            leader.write(insert(k, &row)).await.expect("written");
+        }
+        sleep(&follower, 1).await;
+        // Its counts of what it has written are lost.
+        drop(follower);
+        cluster.stop(2).await;
+        cluster.restart(2).await;
+        let follower = cluster.node(2);
+        sleep(&follower, 1).await;
+        let mebibytes = || {
+            let replicas = follower.replicas().expect("readable");
+            replicas.iter().map(|status| status.size_bytes).sum::<u64>() >> 20
+        };
+        assert_eq!(mebibytes(), 8);
+        sleep(&follower, 2).await;
+        assert_eq!(mebibytes(), 20);
     });
 }
 
