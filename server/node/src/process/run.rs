@@ -21,6 +21,10 @@ use super::{DRAIN, StartError, agreement, bootstrap, join};
 use crate::monitoring::{LocalNode, LocalNodes};
 use crate::recovery::{self, Recovery};
 
+/// The data file's page cache for a node with a process of its own. Up to half of it holds the pages that a
+/// flush changes. Those that do not fit are written, read back for redb's checksums, and written again.
+const DATA_CACHE: usize = 128 << 20;
+
 /// What outlives the runs of a node.
 pub(super) struct Process {
     pub config: Arc<StartConfig>,
@@ -193,7 +197,8 @@ impl Run {
         recovery.prepare(&env, &*process.disk, &self.transport, (id, &others)).await?;
         recovery::migrate(&*process.disk)?;
         let disk = Arc::clone(&process.disk) as Arc<dyn Disk>;
-        let storage = Storage::open(Arc::clone(&env), disk, StorageOptions::default())?;
+        let options = StorageOptions { data_cache: DATA_CACHE, ..StorageOptions::default() };
+        let storage = Storage::open(Arc::clone(&env), disk, options)?;
         let health = self.storage.insert(storage.clone()).health().clone();
         let started = match Membership::stored(&storage.data.snapshot()?) {
             Ok(stored) => {
