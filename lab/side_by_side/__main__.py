@@ -6,6 +6,7 @@ packages postgresql-15, sysbench, etcd-server, etcd-client and wrk.
 
 import argparse
 import os
+import resource
 import shutil
 import sys
 import tempfile
@@ -48,6 +49,12 @@ def arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def client_cpu_seconds() -> float:
+    """The time of the child processes that have ended, which excludes the running servers."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
 def measure(cluster: Cluster, drive: Driver) -> Sample:
     """Runs a driver, and samples the servers' memory once a second meanwhile."""
     sizes: list[int] = []
@@ -57,14 +64,17 @@ def measure(cluster: Cluster, drive: Driver) -> Sample:
         while not finished.wait(1):
             sizes.append(cluster.memory_bytes())
 
-    before = cluster.cpu_seconds()
+    before, client_before = cluster.cpu_seconds(), client_cpu_seconds()
     threading.Thread(target=watch, daemon=True).start()
     try:
         done = drive(cluster)
     finally:
         finished.set()
-    cpu_ms = (cluster.cpu_seconds() - before) * 1000 / max(done.transactions, 1)
-    return Sample(done.per_second, done.p99_ms, cpu_ms, max([cluster.memory_bytes(), *sizes]))
+    scale = 1000 / max(done.transactions, 1)
+    cpu_ms = (cluster.cpu_seconds() - before) * scale
+    client_cpu_ms = (client_cpu_seconds() - client_before) * scale
+    peak = max([cluster.memory_bytes(), *sizes])
+    return Sample(done.per_second, done.p99_ms, cpu_ms, peak, client_cpu_ms)
 
 
 def start(

@@ -14,6 +14,7 @@ class Sample:
     p99_ms: float | None
     cpu_ms: float
     memory_bytes: int
+    client_cpu_ms: float
 
 
 def _figure(value: float) -> str:
@@ -50,9 +51,9 @@ def table(results: dict[str, dict[str, list[Sample]]]) -> str:
 
 
 def series(samples: list[Sample]) -> str:
-    """Consecutive runs on one cluster, as a Markdown table."""
-    lines = ["| run | per second | CPU ms | peak MB |", "|--:|--:|--:|--:|"]
-    for number, sample in enumerate(samples, 1):
-        peak = sample.memory_bytes / 1e6
-        lines.append(f"| {number} | {sample.per_second:,.0f} | {sample.cpu_ms:.3g} | {peak:.0f} |")
+    """Consecutive runs on one cluster. The client's CPU time shows the machine's own drift."""
+    lines = ["| run | per second | CPU ms | client CPU ms | peak MB |", "|--:|--:|--:|--:|--:|"]
+    for number, it in enumerate(samples, 1):
+        times = f"{it.cpu_ms:.3g} | {it.client_cpu_ms:.3g}"
+        lines.append(f"| {number} | {it.per_second:,.0f} | {times} | {it.memory_bytes / 1e6:.0f} |")
     return "\n".join(lines)
