@@ -404,5 +404,6 @@ fn stream(
             Err(error) => Some((Err(error), None)),
         }
     })
+    .fuse()
     .boxed()
 }

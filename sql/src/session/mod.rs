@@ -463,7 +463,7 @@ fn until(outcome: Outcome, env: meridian_truetime::Env, deadline: Moment) -> Out
             Either::Right(((), _)) => Some((Err(timed_out()), None)),
         }
     });
-    Outcome::Rows { columns, batches: batches.boxed(), tag, counted }
+    Outcome::Rows { columns, batches: batches.fuse().boxed(), tag, counted }
 }
 
 /// Parses a text. A long one does not keep the sessions that share this thread waiting.

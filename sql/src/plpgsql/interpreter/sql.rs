@@ -56,7 +56,8 @@ pub(super) fn reservation(context: &StatementContext) -> MemoryReservation {
 impl Rows {
     pub(super) fn of(outcome: Outcome) -> Self {
         let (columns, batches, count) = match outcome {
-            Outcome::Rows { columns, batches, .. } => (Some(columns), batches, None),
+            // Callers ask again after the last row, which not every stream allows.
+            Outcome::Rows { columns, batches, .. } => (Some(columns), batches.fuse().boxed(), None),
             Outcome::Done { tag } => (
                 None,
                 futures::stream::empty().boxed(),
