@@ -76,7 +76,7 @@ fn is_subquery(expr: &Expr) -> bool {
     )
 }
 
-fn contains_subquery(expr: &Expr) -> bool {
+pub(super) fn contains_subquery(expr: &Expr) -> bool {
     // The closure never fails.
     expr.any_node(|expr| Ok(is_subquery(expr))).unwrap_or(true)
 }

@@ -2,16 +2,19 @@
 //!
 //! DataFusion plans a join of `t` with a correlated subquery, which it cannot run. That subquery
 //! starts from one empty row. Replacing that row by the rows of `t`, and carrying their columns
-//! along, gives the join.
+//! along, gives the join. All other lateral joins are left to [`decorrelate`](crate::plan::decorrelate).
 
-use crate::tree::Tree;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{NullHandling, Result, ScalarValue};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, NullHandling, Result, ScalarValue};
 use datafusion::logical_expr::{
     Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, SubqueryAlias,
 };
+
+use crate::plan::analyze::cast;
+use crate::plan::decorrelate::contains_subquery;
+use crate::tree::Tree;
 
 /// The plan that replaces such a join.
 pub(super) fn flatten(join: &Join) -> Result<Option<LogicalPlan>> {
@@ -29,64 +32,143 @@ pub(super) fn flatten(join: &Join) -> Result<Option<LogicalPlan>> {
     if !joins_all || !(keeps_left || join.join_type == JoinType::Inner) {
         return Ok(None);
     }
-    let Some(input) = over(input, &join.left, keeps_left)? else { return Ok(None) };
-    let mut columns = columns_of(&join.left);
-    for (expr, (qualifier, field)) in expr.iter().zip(join.right.schema().iter()) {
-        let expr = inside(expr.clone().unalias(), &join.left)?;
-        columns.push(expr.alias_qualified(qualifier.cloned(), field.name()));
+    if keeps_left && unnests(input)? && !(0..expr.len()).all(|at| is_null_if_empty(subquery, at)) {
+        return Ok(None);
     }
+    let left = Left { plan: &join.left, inner_names: names_in(input)?, keeps_all: keeps_left };
+    // Subqueries in the select list would not find a renamed column.
+    let has_subquery = |node: &LogicalPlan| Ok(node.expressions().iter().any(contains_subquery));
+    if left.renames_any() && subquery.any_node(has_subquery)? {
+        return Ok(None);
+    }
+    let Some(input) = left.under(input)? else { return Ok(None) };
+    let restored = |column: Column| renamed(left.carried(&column), column);
+    let mut columns: Vec<Expr> = join.left.schema().columns().into_iter().map(restored).collect();
+    columns.extend(left.outputs(expr, join.right.schema())?);
     LogicalPlanBuilder::from(input).project(columns)?.build().map(Some)
 }
 
-fn columns_of(plan: &LogicalPlan) -> Vec<Expr> {
-    plan.schema().columns().into_iter().map(Expr::Column).collect()
+fn unnests(plan: &LogicalPlan) -> Result<bool> {
+    plan.any_node(|node| Ok(matches!(node, LogicalPlan::Unnest(_))))
 }
 
-/// The expression where the columns outside are at hand.
-fn inside(expr: Expr, left: &LogicalPlan) -> Result<Expr> {
-    expr.rewrite_up(|expr| {
-        Ok(match expr {
-            Expr::OuterReferenceColumn(_, column) if left.schema().has_column(&column) => {
-                Transformed::yes(Expr::Column(column))
-            }
-            other => Transformed::no(other),
-        })
-    })
-    .data()
-}
-
-/// What a subquery does to its single row, done to each row of `left`; nothing if it does more than that.
-fn over(
-    plan: &LogicalPlan,
-    left: &Arc<LogicalPlan>,
-    keeps_left: bool,
-) -> Result<Option<LogicalPlan>> {
-    let input = match plan {
-        LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => {
-            return Ok(Some(LogicalPlan::clone(left)));
-        }
-        LogicalPlan::Projection(Projection { input, .. }) => input,
-        LogicalPlan::Unnest(unnest) => &unnest.input,
-        _ => return Ok(None),
-    };
-    let Some(input) = over(input, left, keeps_left)? else { return Ok(None) };
-    let builder = LogicalPlanBuilder::from(input);
-    let builder = match plan {
-        LogicalPlan::Projection(Projection { expr, .. }) => {
-            let mut columns = columns_of(left);
-            for expr in expr {
-                columns.push(inside(expr.clone(), left)?);
-            }
-            builder.project(columns)?
-        }
+/// Whether a column is certainly NULL in the row that a left join keeps for an empty set.
+fn is_null_if_empty(plan: &LogicalPlan, column: usize) -> bool {
+    match plan {
+        LogicalPlan::Projection(Projection { expr, input, .. }) => strict_in(&expr[column])
+            .and_then(|source| input.schema().maybe_index_of_column(source))
+            .is_some_and(|source| is_null_if_empty(input, source)),
         LogicalPlan::Unnest(unnest) => {
-            let mut options = unnest.options.clone();
-            if keeps_left {
-                options.null_handling = NullHandling::PreserveAndExpandEmpty;
-            }
-            builder.unnest_columns_with_options(unnest.exec_columns.clone(), options)?
+            let source = unnest.dependency_indices[column];
+            unnest.list_type_columns.iter().any(|(list, _)| *list == source)
+                && matches!(unnests(&unnest.input), Ok(false))
         }
-        _ => return Ok(None),
-    };
-    builder.build().map(Some)
+        _ => false,
+    }
+}
+
+/// The column that an expression only renames or converts.
+fn strict_in(expr: &Expr) -> Option<&Column> {
+    match expr {
+        Expr::Column(column) => Some(column),
+        Expr::Alias(alias) => strict_in(&alias.expr),
+        Expr::Cast(cast) => strict_in(&cast.expr),
+        Expr::ScalarFunction(call)
+            if matches!(call.name(), cast::NAME | "json_known" | "jsonb_known") =>
+        {
+            strict_in(call.args.first()?)
+        }
+        _ => None,
+    }
+}
+
+/// The names of all columns that a plan's nodes produce.
+fn names_in(plan: &LogicalPlan) -> Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    plan.apply(|node| {
+        names.extend(node.schema().fields().iter().map(|field| field.name().clone()));
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(names)
+}
+
+fn renamed(from: Column, to: Column) -> Expr {
+    if from == to {
+        return Expr::Column(from);
+    }
+    Expr::Column(from).alias_qualified(to.relation, to.name)
+}
+
+/// The left side of the join, whose columns pass through the nodes of the subquery.
+struct Left<'p> {
+    plan: &'p LogicalPlan,
+    /// The names that the subquery uses for its own columns.
+    inner_names: BTreeSet<String>,
+    /// Whether a row without a partner stays, as in a left join.
+    keeps_all: bool,
+}
+
+impl Left<'_> {
+    fn renames_any(&self) -> bool {
+        self.plan.schema().fields().iter().any(|field| self.inner_names.contains(field.name()))
+    }
+
+    /// The name of a left column inside the subquery, where it must differ from the subquery's names.
+    fn carried(&self, column: &Column) -> Column {
+        if self.inner_names.contains(&column.name) {
+            Column::from_name(format!("\u{1}{}", column.quoted_flat_name()))
+        } else {
+            column.clone()
+        }
+    }
+
+    /// The expressions of a projection, which read the carried columns and produce those of `schema`.
+    fn outputs(&self, exprs: &[Expr], schema: &DFSchema) -> Result<Vec<Expr>> {
+        let resolve = |expr| {
+            Ok(match expr {
+                Expr::OuterReferenceColumn(_, column) if self.plan.schema().has_column(&column) => {
+                    Transformed::yes(Expr::Column(self.carried(&column)))
+                }
+                other => Transformed::no(other),
+            })
+        };
+        let output = |(expr, column): (&Expr, Column)| {
+            let expr = expr.clone().unalias().rewrite_up(resolve).data()?;
+            Ok(expr.alias_qualified(column.relation, column.name))
+        };
+        exprs.iter().zip(schema.columns()).map(output).collect()
+    }
+
+    /// Applies the nodes of a subquery to each left row instead of the one empty row. Returns `None`
+    /// if the subquery does more than project and unnest that row.
+    fn under(&self, plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+        let own = self.plan.schema().columns();
+        let builder = match plan {
+            LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => {
+                let builder = LogicalPlanBuilder::from(self.plan.clone());
+                if self.renames_any() {
+                    builder.project(own.iter().map(|it| renamed(it.clone(), self.carried(it))))?
+                } else {
+                    builder
+                }
+            }
+            LogicalPlan::Projection(Projection { expr, input, schema, .. }) => {
+                let Some(input) = self.under(input)? else { return Ok(None) };
+                let carried = own.iter().map(|column| Expr::Column(self.carried(column)));
+                LogicalPlanBuilder::from(input)
+                    .project(carried.chain(self.outputs(expr, schema)?))?
+            }
+            LogicalPlan::Unnest(unnest) => {
+                let Some(input) = self.under(&unnest.input)? else { return Ok(None) };
+                let mut options = unnest.options.clone();
+                if self.keeps_all {
+                    options.null_handling = NullHandling::PreserveAndExpandEmpty;
+                }
+                LogicalPlanBuilder::from(input)
+                    .unnest_columns_with_options(unnest.exec_columns.clone(), options)?
+            }
+            _ => return Ok(None),
+        };
+        builder.build().map(Some)
+    }
 }

@@ -88,6 +88,16 @@ impl Author<'_> {
                 let call = if lateral { call(self) } else { self.apart(call) };
                 format!("{call} AS {name} (c1)")
             }
+            10 if lateral && self.chance.one_in(2) => {
+                // Without FROM, and with the names of the columns to its left.
+                let mut values: Vec<_> =
+                    kinds.iter().map(|kind| self.expression(kind, 0)).collect();
+                if self.chance.one_in(2) {
+                    let (form, kind) = *self.chance.pick(FUNCTIONS);
+                    (values[0], kinds[0]) = (self.fill(form, kind, 0), kind);
+                }
+                format!("LATERAL (SELECT {}) AS {name} ({list})", values.join(", "))
+            }
             10 | 11 if lateral => {
                 let query = self.nested(|author| author.derived(&kinds));
                 format!("LATERAL ({query}) AS {name} ({list})")
