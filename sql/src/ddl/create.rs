@@ -7,7 +7,8 @@ use meridian_sql_catalog::{
 };
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::{
-    Mode, Mutation, PlacementChange, TxnError, directory_key, directory_put, new_table,
+    DirectoryRow, Mode, Mutation, PlacementChange, TxnError, directory_key, directory_put,
+    new_table,
 };
 
 use super::alter::current;
@@ -240,8 +241,11 @@ pub(super) async fn create_root(
     if context.has_leaders() {
         let key = vec![directory_key(tablet.id)];
         let planned = txn.get(key, Mode::Update, context.lock_wait()).await;
-        if planned.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_none() {
-            // It took so long that the plan was given up.
+        let row = planned.map_err(|error| txn_error(&error))?.into_iter().flatten().next();
+        let row = row.map(|row| DirectoryRow::decode(&row.value)).transpose();
+        if matches!(row.map_err(|error| txn_error(&error))?, None | Some(DirectoryRow::Gone { .. }))
+        {
+            // This statement stalled for so long that the unlocked tablet was removed.
             return Err(txn_error(&TxnError::Conflict));
         }
     }

@@ -40,6 +40,16 @@ create table beside (k int, n int, primary key (k, n)) interleave in parent t
 }
 
 #[test]
+fn a_table_is_not_created_in_a_tablet_that_was_removed() {
+    with_bench(|mut b| async move {
+        b.ok("begin; select 1").await;
+        b.tablets.lose_next_plan();
+        let answer = b.run("create table t (k int primary key)").await;
+        assert!(answer.starts_with("ERROR 40001"), "{answer}");
+    });
+}
+
+#[test]
 fn what_was_created_and_dropped_is_taken_back() {
     with_bench(|mut b| async move {
         b.ok("create table t (k int primary key); insert into t values (1)").await;

@@ -66,6 +66,8 @@ struct State {
     gets: Vec<Vec<Vec<u8>>>,
     /// Whether a transaction will find that it has lost its locks.
     locks_lost: bool,
+    /// Whether the next planned tablet is removed before its transaction locks it.
+    plan_lost: bool,
     /// Which versions of each table's schema were the oldest that would do, from when on.
     fences: BTreeMap<u64, BTreeMap<Timestamp, u64>>,
 }
@@ -112,6 +114,11 @@ impl FakeTablets {
     /// The next transaction that asks for its locks has lost them.
     pub(crate) fn lose_locks(&self) {
         self.lock().locks_lost = true;
+    }
+
+    /// The next planned tablet is removed at once, as if its statement had stalled.
+    pub(crate) fn lose_next_plan(&self) {
+        self.lock().plan_lost = true;
     }
 
     pub(crate) fn take_fragments(&self) -> Vec<Fragment> {
@@ -450,7 +457,13 @@ impl Tablets for FakeTablets {
         let id = self.new_tablet_id().await?;
         let planned = self.new_tablet(id, table_range(new_table(id)), root_key, change)?;
         let mut state = self.lock();
-        let row = directory_put(&planned)?;
+        let mut row = directory_put(&planned)?;
+        if let (Mutation::Put { value, .. }, true) =
+            (&mut row, std::mem::take(&mut state.plan_lost))
+        {
+            let gone = DirectoryRow::Gone { tablet: id, into: None };
+            *value = postcard::to_stdvec(&gone).expect("encodes");
+        }
         state.sync_directory(&row);
         let (at, value) = (state.tick(), row_of(&row).map(|row| row.value));
         state.rows.entry(row.key().to_vec()).or_default().push((at, value));
