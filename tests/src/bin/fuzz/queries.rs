@@ -49,6 +49,19 @@ impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
         match self.chance.below(60) {
+            39 => self.chance.pick(VOLATILE).replace('#', &self.chance.pick(self.tables).name),
+            sort => self.query_of_sort(sort),
+        }
+    }
+
+    /// A query that leaves the sequence alone, for a statement that can fail before or after it.
+    pub fn query_without_effects(&mut self) -> String {
+        let sort = self.chance.below(60);
+        self.query_of_sort(sort)
+    }
+
+    fn query_of_sort(&mut self, sort: usize) -> String {
+        match sort {
             0..8 | 47..56 => self.call(),
             56 | 57 => self.pattern_match(),
             58.. => format!("SELECT {}", self.one_of(COMPOSITES, 0)),
@@ -56,7 +69,6 @@ impl Author<'_> {
             17..20 => self.narrow_range(),
             40 | 41 => self.combined(),
             42 => format!("SELECT {}", self.one_of(ARRAYS, 0)),
-            8..17 => self.rows(),
             20..27 => self.groups(),
             27..31 => self.windows(),
             31..33 => self.distinct(),
@@ -72,7 +84,7 @@ impl Author<'_> {
                 let column = self.column("int").unwrap_or_default();
                 format!("SELECT {} FROM {from}", self.one_of(GUARDED, 0).replace('#', &column))
             }
-            _ => self.chance.pick(VOLATILE).replace('#', &self.chance.pick(self.tables).name),
+            _ => self.rows(),
         }
     }
 

@@ -94,15 +94,23 @@ impl Sessions {
     /// Runs a statement in all sessions.
     pub async fn run(&mut self, statement: &Statement, counts: &mut Counts) -> Option<Difference> {
         counts.statements += 1;
+        // If both sessions have created an index of the same name, the one in `public` must commit last.
+        let committed = match statement.text.as_str() {
+            "COMMIT" => Some(ask_with_parameters(&mut self.rearranged, statement).await),
+            _ => None,
+        };
         let plain = ask(&mut self.plain, &statement.text).await;
         if counts.is_refused(&plain) {
             self.roll_back().await;
             return None;
         }
-        let (postgres, mut rearranged) = futures::join!(
-            ask(&mut self.postgres, &statement.text),
-            ask_with_parameters(&mut self.rearranged, statement)
-        );
+        let (postgres, mut rearranged) =
+            futures::join!(ask(&mut self.postgres, &statement.text), async {
+                match committed {
+                    Some(outcome) => outcome,
+                    None => ask_with_parameters(&mut self.rearranged, statement).await,
+                }
+            });
         *counts.errors.entry(code(&postgres).to_owned()).or_default() += 1;
         // A parameter and a literal give their column different names.
         let columns = rearranged.columns.iter_mut().flatten();

@@ -148,7 +148,7 @@ impl Author<'_> {
         } else {
             let write = [Self::insert, Self::update, Self::delete][sort](self);
             self.scope.clear();
-            (write, self.query())
+            (write, self.query_without_effects())
         };
         self.certainty.strict = false;
         self.common.push(format!("written AS ({write})"));
