@@ -407,7 +407,7 @@ fn transaction(context: &StatementContext) -> Result<Arc<dyn Transaction>, SqlEr
 
 /// An id that no relation and no schema has had.
 async fn new_id(context: &StatementContext) -> Result<u64, SqlError> {
-    let id = context.tablets().new_tablet_id_for(context.block_txn().map(|txn| txn.age())).await;
+    let id = context.tablets().new_object_id(context.block_txn().map(|txn| txn.age())).await;
     Ok(new_table(id.map_err(|error| txn_error(&error))?))
 }
 

@@ -448,6 +448,11 @@ pub trait Tablets: Debug + Send + Sync {
         self.new_tablet_id().await
     }
 
+    /// As [`Self::new_tablet_id_for`], for an object of the catalog that has no tablet.
+    async fn new_object_id(&self, waiter: Option<Age>) -> Result<TabletId, TxnError> {
+        self.new_tablet_id_for(waiter).await
+    }
+
     /// As [`Self::plan_tablet`], with the lock priority of the transaction that waits for it.
     async fn plan_tablet_for(
         &self,

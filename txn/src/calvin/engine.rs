@@ -12,7 +12,7 @@ use meridian_truetime_macros::async_impl;
 use super::input::Change;
 use super::large::sequence_change;
 use super::node::Calvin;
-use super::{partitions, reexecution, reservations, snapshots, transaction, turns};
+use super::{reexecution, reservations, snapshots, transaction, turns};
 use crate::api::{
     Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, Result, TabletLock,
     TabletRead, TabletStatus, TxnLock, WriteRequest, hull,
@@ -20,7 +20,7 @@ use crate::api::{
 use crate::gateway::Node;
 use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
 use crate::gateway::transaction::Transaction;
-use crate::tablets::map::system_tablet;
+use crate::tablets::map::{DirectoryRow, system_tablet};
 
 pub(super) struct SnapshotReads(pub(super) Arc<Calvin>);
 
@@ -185,7 +185,8 @@ impl Maintenance for SequencerMaintenance {
         let view = node.storage.data.snapshot()?;
         let nodes = node.current_members().iter().map(|member| member.id).collect();
         let mut tablets = vec![system_tablet(nodes)];
-        let live = partitions::live(&view, through)?.into_iter();
+        let live = node.tablet_map.scan_local(&view, through)?.into_iter();
+        let live = live.filter_map(DirectoryRow::into_live);
         for mut tablet in live.filter(|tablet| calvin.partitions.has(tablet.id)) {
             // Nodes may have joined or left since the descriptor was stored, so recompute which
             // nodes hold the tablet.

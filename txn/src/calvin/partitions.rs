@@ -279,9 +279,7 @@ impl BoundaryHistory {
 pub(crate) fn live(view: &DataSnapshot, at: Timestamp) -> Result<Vec<TabletDescriptor>> {
     let mut tablets = Vec::new();
     for row in view.scan(&directory_range(), at, Direction::Forward)? {
-        if let DirectoryRow::Live(descriptor) = DirectoryRow::decode(&row?.value)? {
-            tablets.push(descriptor);
-        }
+        tablets.extend(DirectoryRow::decode(&row?.value)?.into_live());
     }
     Ok(tablets)
 }

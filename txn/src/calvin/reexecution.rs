@@ -18,13 +18,12 @@
 
 use std::collections::BTreeSet;
 
-use meridian_storage::Direction;
 use meridian_truetime::Timestamp;
 
 use super::input::Change;
 use super::node::Calvin;
 use crate::api::{Computed, Mutation, Result, TxnError};
-use crate::tablets::map::{DirectoryRow, TabletMap, directory_range};
+use crate::tablets::map::TabletMap;
 
 /// Updates the cached tablet map with the tablet changes that this node has executed. All nodes
 /// then split a procedure's scans at the same boundaries, so a scan with a limit reads the same
@@ -32,11 +31,7 @@ use crate::tablets::map::{DirectoryRow, TabletMap, directory_range};
 pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Result<()> {
     let mut progress = calvin.progress();
     if !progress.is_map_current {
-        let (view, mut rows) = (calvin.data.snapshot()?, Vec::new());
-        for row in view.scan(&directory_range(), progress.done.through, Direction::Forward)? {
-            rows.push(DirectoryRow::decode(&row?.value)?);
-        }
-        directory.learn(rows);
+        directory.learn(directory.scan_local(&calvin.data.snapshot()?, progress.done.through)?);
         progress.is_map_current = true;
     }
     Ok(())

@@ -64,6 +64,6 @@ async fn reconcile(node: &Arc<Node>) -> Result<()> {
     let rows = tablet_map::read_rows(node).await?;
     remove_unused_plans(node, &rows).await?;
     let listed = rows.iter().map(|(_, row)| row.tablet()).collect();
-    node.tablet_map.learn(rows.into_iter().map(|(_, row)| row));
+    node.tablet_map.learn_scanned(rows);
     node.engine.maintenance.follow_map(node, &listed).await
 }

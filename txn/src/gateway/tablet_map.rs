@@ -3,6 +3,7 @@
 
 use std::sync::Mutex;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_replication::{Generation, PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, KeyType, Order, TabletId};
 use meridian_truetime::Timestamp;
@@ -57,12 +58,43 @@ pub(crate) async fn is_dropped(node: &Node, key: &[u8]) -> bool {
     node.refresh_directory().await.is_ok() && !node.tablet_map.touches(&table)
 }
 
-/// Reads all rows of the tablet map, each with its commit timestamp. The same scan refreshes the
-/// membership and the list of abandoned tables (dropped while a tablet had no majority).
+/// How many ranges of the tablet map a refresh reads at once.
+const CONCURRENT_SCANS: usize = 32;
+
+/// Reads the rows of the tablet map at one timestamp, each with its commit timestamp. It may omit
+/// tombstones that the cache already has. The same scan refreshes the membership and the list of
+/// abandoned tables (dropped while a tablet had no majority).
 pub(crate) async fn read_rows(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>> {
-    let mut range = KeyRange { start: membership_key(), ..directory_range() };
-    let mut rows = Vec::new();
+    let mut retry = Retry::new(node, RETRY_TIMEOUT);
+    loop {
+        match read_snapshot(node).await {
+            // Garbage collection has passed the timestamp between two requests.
+            Err(error @ TxnError::TooOld { .. }) => retry.back_off(error).await?,
+            rows => return rows,
+        }
+    }
+}
+
+async fn read_snapshot(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>> {
+    let mut ranges = node.tablet_map.ranges_to_scan();
+    ranges[0].start = membership_key();
     let mut at = node.engine.reads.map_read(node);
+    if ranges.len() > 1 {
+        // A strong read waits only for the writes in its range, so this one spans the whole map.
+        let range = KeyRange { start: membership_key(), ..directory_range() };
+        let scan = ScanRequest { range, at, limit: 1, reverse: false };
+        at = ReadAt::Exact(node.scan(SYSTEM_TABLET, scan).await?.at);
+    }
+    let scans: Vec<_> = ranges.into_iter().map(|range| read_range(node, range, at)).collect();
+    stream::iter(scans).buffered(CONCURRENT_SCANS).try_concat().await
+}
+
+async fn read_range(
+    node: &Node,
+    mut range: KeyRange,
+    mut at: ReadAt,
+) -> Result<Vec<(Timestamp, DirectoryRow)>> {
+    let mut rows = Vec::new();
     loop {
         let scan = ScanRequest { range: range.clone(), at, limit: u64::MAX, reverse: false };
         let page = node.scan(SYSTEM_TABLET, scan).await?;

@@ -69,7 +69,7 @@ async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
     let unlisted: Vec<_> = node
         .open_tablets()
         .iter()
-        .filter(|(id, _)| !listed.contains(id))
+        .filter(|(id, _)| !listed.contains(id) && !node.tablet_map.is_gone(**id))
         .filter_map(|(_, tablet)| tablet.machine().state())
         .filter(|state| state.parent.is_some() && !state.retired)
         .map(|state| state.descriptor)

@@ -25,10 +25,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use meridian_replication::{Generation, Placement, TabletDescriptor};
-use meridian_storage::{KeyBuilder, KeyRange, KeyReader, NodeId, TabletId, prefix_end};
+use meridian_storage::{
+    DataSnapshot, Direction, KeyBuilder, KeyRange, KeyReader, NodeId, TabletId, prefix_end,
+};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::tombstones::Tombstones;
 use crate::api::{Mutation, Result, TxnError, decode, encode};
 use crate::sync::lock;
 
@@ -159,6 +162,14 @@ impl DirectoryRow {
         }
     }
 
+    /// The descriptor of a live tablet.
+    pub(crate) fn into_live(self) -> Option<TabletDescriptor> {
+        match self {
+            Self::Live(descriptor) => Some(descriptor),
+            Self::Planned { .. } | Self::Gone { .. } => None,
+        }
+    }
+
     /// Decodes a stored row.
     ///
     /// # Errors
@@ -177,7 +188,8 @@ pub fn directory_put(descriptor: &TabletDescriptor) -> Result<Mutation> {
     Ok(Mutation::Put { key: directory_key(descriptor.id), value: encode(&row)? })
 }
 
-/// The write that marks a tablet as gone, because its table was dropped or never committed.
+/// The write that marks a tablet as gone, because its table was dropped or never committed, or because
+/// the id belongs to another kind of object.
 pub(crate) fn directory_delete(tablet: TabletId) -> Result<Mutation> {
     directory_gone(tablet, None)
 }
@@ -194,6 +206,8 @@ pub(crate) struct TabletMap {
     tablets: Mutex<Listing>,
     /// The tablets that no longer exist, each with the tablet that it was merged into, if any.
     gone: Mutex<BTreeMap<TabletId, Option<TabletId>>>,
+    /// The part of `gone` that scans of the map have returned.
+    tombstones: Mutex<Tombstones>,
     /// The abandoned tables, each with the time of its DROP.
     abandoned: Mutex<BTreeMap<u64, Timestamp>>,
 }
@@ -232,6 +246,7 @@ impl TabletMap {
         Self {
             tablets: Mutex::new(Listing::new(vec![system])),
             gone: Mutex::default(),
+            tombstones: Mutex::default(),
             abandoned: Mutex::default(),
         }
     }
@@ -246,10 +261,50 @@ impl TabletMap {
         let copy = Self {
             tablets: Mutex::new(lock(&self.tablets).clone()),
             gone,
+            tombstones: Mutex::default(),
             abandoned: Mutex::default(),
         };
         copy.learn(rows);
         copy.all().to_vec()
+    }
+
+    /// The ranges in which a scan of the tablet map can find rows that this cache lacks, in order; at
+    /// least one.
+    pub(crate) fn ranges_to_scan(&self) -> Vec<KeyRange> {
+        let (mut ranges, mut rest) = (Vec::new(), directory_range());
+        for run in lock(&self.tombstones).long_runs() {
+            let start = std::mem::replace(&mut rest.start, directory_key(run.end));
+            ranges.push(KeyRange::new(start, Some(directory_key(run.start))));
+        }
+        ranges.push(rest);
+        ranges
+    }
+
+    /// The rows of [`Self::ranges_to_scan`] in this node's own storage.
+    pub(crate) fn scan_local(
+        &self,
+        view: &DataSnapshot,
+        at: Timestamp,
+    ) -> Result<Vec<DirectoryRow>> {
+        let mut rows = Vec::new();
+        for range in self.ranges_to_scan() {
+            for row in view.scan(&range, at, Direction::Forward)? {
+                rows.push(DirectoryRow::decode(&row?.value)?);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// As [`Self::learn`], for committed rows from a scan of the map. Later scans may skip their tombstones.
+    pub(crate) fn learn_scanned(&self, rows: Vec<(Timestamp, DirectoryRow)>) {
+        let gone = rows.iter().filter(|(_, row)| matches!(row, DirectoryRow::Gone { .. }));
+        let gone: Vec<TabletId> = gone.map(|(_, row)| row.tablet()).collect();
+        // The cache must have a tombstone before another scan skips it.
+        self.learn(rows.into_iter().map(|(_, row)| row));
+        let mut tombstones = lock(&self.tombstones);
+        for tablet in gone {
+            tombstones.insert(tablet);
+        }
     }
 
     pub(crate) fn abandon(&self, table: u64, at: Timestamp) {

@@ -12,3 +12,4 @@ pub(crate) mod membership;
 pub(crate) mod placement;
 pub(crate) mod protected_timestamps;
 pub(crate) mod split;
+mod tombstones;

@@ -22,6 +22,7 @@ mod processes;
 mod schema;
 mod spares;
 mod stale;
+mod tablet_map;
 mod tablets;
 mod transactions;
 mod writes;

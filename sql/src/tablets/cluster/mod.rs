@@ -593,6 +593,10 @@ impl Tablets for ClusterTablets {
         self.node.new_tablet_id_for(waiter).await
     }
 
+    async fn new_object_id(&self, waiter: Option<Age>) -> Result<TabletId, TxnError> {
+        self.node.new_object_id(waiter).await
+    }
+
     async fn plan_tablet_for(
         &self,
         waiter: Age,

@@ -13,7 +13,7 @@ use crate::gateway::Node;
 use crate::gateway::comparison::{self, ReplicaCheck};
 use crate::gateway::requests::Request;
 use crate::gateway::rpc::{Effect, ask};
-use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range};
+use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::Membership;
 
 impl Node {
@@ -65,10 +65,9 @@ impl Node {
     pub fn known_tablets(&self) -> Vec<TabletDescriptor> {
         // If the local read fails, use only the cached map. The node's health status already
         // reports storage failures.
-        let rows = self.local_rows(&directory_range()).unwrap_or_default();
-        let mut all = self
-            .tablet_map
-            .with(rows.iter().filter_map(|row| DirectoryRow::decode(&row.value).ok()));
+        let (view, at) = (self.storage.data.snapshot().ok(), self.clock().now().earliest);
+        let rows = view.and_then(|view| self.tablet_map.scan_local(&view, at).ok());
+        let mut all = self.tablet_map.with(rows.unwrap_or_default());
         all.iter_mut().for_each(|tablet| self.engine.layout.locate(tablet));
         all
     }

@@ -5,6 +5,7 @@ use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 
 use crate::api::{Age, Result, TxnError};
 use crate::gateway::{Node, admin, tablet_map};
+use crate::tablets::map::directory_delete;
 
 impl Node {
     /// The tablets that cover `range`, in key order. While the cached tablet map has a gap there,
@@ -26,8 +27,7 @@ impl Node {
     /// # Errors
     /// When the system tablet can't be read.
     pub async fn refresh_directory(&self) -> Result<()> {
-        let rows = tablet_map::read_rows(self).await?;
-        self.tablet_map.learn(rows.into_iter().map(|(_, row)| row));
+        self.tablet_map.learn_scanned(tablet_map::read_rows(self).await?);
         Ok(())
     }
 
@@ -47,6 +47,18 @@ impl Node {
     /// When the system tablet can't be written.
     pub async fn new_tablet_id_for(&self, waiter: Option<Age>) -> Result<TabletId> {
         tablet_map::take_tablet_id(self, waiter, |id| id, |_| Ok(None)).await
+    }
+
+    /// As [`Self::new_tablet_id_for`], for an object that never gets a tablet, such as a view. The id gets a
+    /// tombstone in the tablet map at once, because refreshes of the map cannot skip ids without a row.
+    ///
+    /// # Errors
+    /// When the system tablet can't be written.
+    pub async fn new_object_id(&self, waiter: Option<Age>) -> Result<TabletId> {
+        // Calvin would treat the write as a change of tablets, which delays other transactions.
+        let is_listed = self.engine.layout.plans_tablets();
+        let tombstone = |id| is_listed.then(|| directory_delete(id)).transpose();
+        tablet_map::take_tablet_id(self, waiter, |id| id, tombstone).await
     }
 
     /// Creates and opens the first tablet of a new root table (one that is not interleaved in
