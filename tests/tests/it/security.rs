@@ -272,10 +272,10 @@ async fn privileges_hold_on_every_path(cluster: &SecureCluster) {
     // A privilege on a view does not extend to its earlier definition.
     run(&admin, "CREATE VIEW shown AS SELECT balance FROM accounts").await;
     let then: String = admin.query_one("SELECT now()::text", &[]).await.unwrap().get(0);
+    // Until a read has waited for it, Calvin's open epoch can still commit below that time.
+    let past = format!("SELECT * FROM shown AS OF SYSTEM TIME '{then}'");
+    run(&admin, &past).await;
     run(&admin, "CREATE OR REPLACE VIEW shown AS SELECT 0 * balance AS balance FROM accounts; GRANT SELECT ON shown TO bob").await;
     assert_eq!(code(bob.batch_execute("SELECT * FROM shown").await), "ok");
-    assert_eq!(
-        code(bob.batch_execute(&format!("SELECT * FROM shown AS OF SYSTEM TIME '{then}'")).await),
-        "42501"
-    );
+    assert_eq!(code(bob.batch_execute(&past).await), "42501");
 }
