@@ -213,8 +213,6 @@ pub(super) fn functions() -> Vec<Functions> {
         of("right(text, int4) text", |c| {
             let skipped = match c.int(1) {
                 0 => usize::MAX,
-                // PostgreSQL cannot negate it, and skips nothing.
-                count if count == i64::from(i32::MIN) => 0,
                 count => kept(c.text(0), -count),
             };
             Ok(split(c.text(0), skipped).1.to_owned().into())
