@@ -110,6 +110,10 @@ impl ScalarUDFImpl for Udf {
         &self.accepts
     }
 
+    fn is_strict(&self) -> bool {
+        self.overloads.iter().all(|function| function.strict)
+    }
+
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
         internal_err!("{} answers by its arguments", self.name)
     }

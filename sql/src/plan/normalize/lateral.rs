@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, NullHandling, Result, ScalarValue};
 use datafusion::logical_expr::{
-    Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, SubqueryAlias,
+    BinaryExpr, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator, Projection,
+    Subquery, SubqueryAlias,
 };
 
 use crate::plan::analyze::cast;
@@ -55,9 +56,12 @@ fn unnests(plan: &LogicalPlan) -> Result<bool> {
 /// Whether a column is certainly NULL in the row that a left join keeps for an empty set.
 fn is_null_if_empty(plan: &LogicalPlan, column: usize) -> bool {
     match plan {
-        LogicalPlan::Projection(Projection { expr, input, .. }) => strict_in(&expr[column])
-            .and_then(|source| input.schema().maybe_index_of_column(source))
-            .is_some_and(|source| is_null_if_empty(input, source)),
+        LogicalPlan::Projection(Projection { expr, input, .. }) => {
+            is_null(&expr[column], &|source| {
+                let source = input.schema().maybe_index_of_column(source);
+                source.is_some_and(|source| is_null_if_empty(input, source))
+            })
+        }
         LogicalPlan::Unnest(unnest) => {
             let source = unnest.dependency_indices[column];
             unnest.list_type_columns.iter().any(|(list, _)| *list == source)
@@ -67,18 +71,23 @@ fn is_null_if_empty(plan: &LogicalPlan, column: usize) -> bool {
     }
 }
 
-/// The column that an expression only renames or converts.
-fn strict_in(expr: &Expr) -> Option<&Column> {
+/// Whether an expression is certainly NULL, given the columns that are.
+fn is_null(expr: &Expr, is_null_column: &dyn Fn(&Column) -> bool) -> bool {
+    let is_null = |operand: &Expr| is_null(operand, is_null_column);
     match expr {
-        Expr::Column(column) => Some(column),
-        Expr::Alias(alias) => strict_in(&alias.expr),
-        Expr::Cast(cast) => strict_in(&cast.expr),
-        Expr::ScalarFunction(call)
-            if matches!(call.name(), cast::NAME | "json_known" | "jsonb_known") =>
-        {
-            strict_in(call.args.first()?)
+        Expr::Column(column) => is_null_column(column),
+        Expr::Alias(alias) => is_null(&alias.expr),
+        Expr::Cast(cast) => is_null(&cast.expr),
+        Expr::Negative(operand) | Expr::Not(operand) => is_null(operand),
+        // `||` also appends NULL to an array.
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if *op != Operator::StringConcat => {
+            op.returns_null_on_null() && (is_null(left) || is_null(right))
         }
-        _ => None,
+        Expr::ScalarFunction(call) if matches!(call.name(), cast::NAME | "get_field") => {
+            call.args.first().is_some_and(is_null)
+        }
+        Expr::ScalarFunction(call) => call.func.is_strict() && call.args.iter().any(is_null),
+        _ => false,
     }
 }
 
