@@ -12,12 +12,14 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from pathlib import Path
 
 import clusters
 from clusters import BenchmarkError, Cluster
-from report import Sample, series, table
+from report import Sample, old_against_young, series, table
 from workloads import Driver, Options, Row, Workloads
 
 SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Meridian+TLS", "Calvin")
@@ -84,11 +86,12 @@ def start(
         return clusters.etcd(folder)
     if system == "PostgreSQL":
         return clusters.postgres(folder, read_committed=read_committed)
-    protocol, tls = "calvin" if system == "Calvin" else "commit_wait", system == "Meridian+TLS"
-    return clusters.meridian(folder, binary, protocol, tls=tls, read_committed=read_committed)
+    return clusters.meridian(folder, binary, system, read_committed=read_committed)
 
 
-def run_system(name: str, binary: Path, rows: list[Row]) -> list[tuple[str, Sample]]:
+def run_system(
+    name: str, binary: Path, rows: list[Row], finish: Callable[[Cluster], None] = lambda _: None
+) -> list[tuple[str, Sample]]:
     """Runs each group of rows that share their data and isolation level on a new cluster."""
     groups: dict[tuple[object, bool], list[Row]] = {}
     for row in rows:
@@ -109,7 +112,34 @@ def run_system(name: str, binary: Path, rows: list[Row]) -> list[tuple[str, Samp
                 sample = measure(cluster, drive)
                 samples.append((row.name, sample))
                 print(f"{name}, {row.name}: {sample}", file=sys.stderr)
+            finish(cluster)
     return samples
+
+
+def sustain(system: str, binary: Path, row: Row, runs: int) -> str:
+    """Repeats a row on one cluster.
+
+    A machine's speed can drift by more than a cluster slows down. The last run of Meridian is
+    therefore followed by one at the same time as the second run of another cluster.
+    """
+    if system not in ("Meridian", "Calvin"):
+        return series([sample for _, sample in run_system(system, binary, [row] * runs)])
+    together: list[Sample] = []
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        clusters.meridian(
+            Path(folder), binary, system, port=5461, read_committed=row.is_read_committed
+        ) as young,
+        ThreadPoolExecutor() as pool,
+    ):
+        row.load(young)
+        row.drive(young)
+
+        def run_both(old: Cluster) -> None:
+            together.extend(pool.map(measure, (old, young), (row.drive, row.drive)))
+
+        samples = run_system(system, binary, [row] * runs, run_both)
+    return f"{series([sample for _, sample in samples])}\n\n{old_against_young(*together)}"
 
 
 def rows_of(system: str, rows: list[Row]) -> list[Row]:
@@ -141,8 +171,7 @@ def main() -> None:
     if given.sustained:
         for system in systems:
             for own in rows_of(system, rows):
-                samples = run_system(system, binary, [own] * given.sustained)
-                print(f"{system}, {own.name}\n\n{series([sample for _, sample in samples])}\n")
+                print(f"{system}, {own.name}\n\n{sustain(system, binary, own, given.sustained)}\n")
         return
     results: dict[str, dict[str, list[Sample]]] = {row.name: {} for row in rows}
     for _ in range(given.rounds):

@@ -109,12 +109,13 @@ def _environment(variables: dict[str, str]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def meridian(
-    folder: Path, binary: Path, protocol: str, *, tls: bool = False, read_committed: bool = False
+    folder: Path, binary: Path, system: str, *, port: int = 5451, read_committed: bool = False
 ) -> Iterator[Cluster]:
     """Three processes with ε = 0 and otherwise default settings."""
+    protocol, tls = "calvin" if system == "Calvin" else "commit_wait", system == "Meridian+TLS"
     password = secrets.token_hex()
     with _environment({"MERIDIAN_PASSWORD": password}):
-        options = ["--port", "5451", "--regions", "r1,r2,r3", "--protocol", protocol]
+        options = ["--port", str(port), "--regions", "r1,r2,r3", "--protocol", protocol]
         options += ["--isolation", "postgres"] if read_committed else []
         run(binary, "init", folder, *options)
     for n in NODES:
@@ -124,7 +125,7 @@ def meridian(
     login = {"PGPASSWORD": password, "PGSSLROOTCERT": str(folder / "ca.crt")} if tls else {}
     commands = [[str(binary), "start", "--config", f"node{n}.toml"] for n in NODES]
     with _processes(folder, commands) as pids, _environment(login):
-        cluster = Cluster(5451, pids, "admin" if tls else "meridian")
+        cluster = Cluster(port, pids, "admin" if tls else "meridian")
         _wait_until(lambda: run("psql", "-X", cluster.url, "-c", "SELECT 1"), folder)
         yield cluster
 

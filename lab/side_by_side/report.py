@@ -57,3 +57,13 @@ def series(samples: list[Sample]) -> str:
         times = f"{it.cpu_ms:.3g} | {it.client_cpu_ms:.3g}"
         lines.append(f"| {number} | {it.per_second:,.0f} | {times} | {it.memory_bytes / 1e6:.0f} |")
     return "\n".join(lines)
+
+
+def old_against_young(old: Sample, young: Sample) -> str:
+    """Two runs that shared the machine, so that its speed cancels out."""
+    return (
+        "One more run, at the same time as the second run of another cluster: "
+        f"{old.per_second:,.0f} against {young.per_second:,.0f} per second "
+        f"({old.per_second / young.per_second:.0%}), "
+        f"and {old.cpu_ms:.3g} against {young.cpu_ms:.3g} ms of CPU time."
+    )
