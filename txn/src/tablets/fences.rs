@@ -24,11 +24,16 @@ struct Fence {
     version: u64,
 }
 
+/// The last of a table's fences that was raised at or before `at`.
+fn in_force(fences: &[Fence], at: Timestamp) -> Option<&Fence> {
+    fences[..fences.partition_point(|fence| fence.since <= at)].last()
+}
+
 impl Fences {
     /// Refuses a table's schema versions below `version`, from `since` on.
     pub(crate) fn raise(&mut self, table: u64, version: u64, since: Timestamp) {
         let fences = self.0.entry(table).or_default();
-        if fences.iter().any(|known| known.since <= since && known.version >= version) {
+        if in_force(fences, since).is_some_and(|known| known.version >= version) {
             return;
         }
         // Keep the versions strictly increasing with time.
@@ -48,14 +53,16 @@ impl Fences {
 
     /// The oldest schema version of a table that is accepted at `at`.
     pub(crate) fn as_of(&self, table: u64, at: Timestamp) -> u64 {
-        let fences = self.0.get(&table).into_iter().flatten();
-        fences.take_while(|fence| fence.since <= at).last().map_or(0, |fence| fence.version)
+        self.fence(table, at).map_or(0, |fence| fence.version)
     }
 
     /// The last time at or before `at` when the table's fence was raised, or timestamp 0 if none.
     pub(crate) fn raised_at(&self, table: u64, at: Timestamp) -> Timestamp {
-        let fences = self.0.get(&table).into_iter().flatten();
-        fences.map(|fence| fence.since).rfind(|since| *since <= at).unwrap_or_default()
+        self.fence(table, at).map(|fence| fence.since).unwrap_or_default()
+    }
+
+    fn fence(&self, table: u64, at: Timestamp) -> Option<&Fence> {
+        in_force(self.0.get(&table)?, at)
     }
 
     /// When a table was dropped, if it was.

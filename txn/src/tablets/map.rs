@@ -392,6 +392,11 @@ impl TabletMap {
         lock(&self.tablets).overlapping(range).next().is_some()
     }
 
+    /// The keys of a user's table, if it is known to have tablets. An interleaved table has none.
+    pub(crate) fn range_of(&self, table: u64) -> Option<KeyRange> {
+        Some(table_range(table)).filter(|range| table >= FIRST_USER_TABLE && self.touches(range))
+    }
+
     /// Whether the root table in which `range` begins was split manually.
     pub(crate) fn has_manual_split(&self, range: &KeyRange) -> bool {
         lock(&self.tablets).overlapping(&table_of(range)).any(|it| it.sticky)

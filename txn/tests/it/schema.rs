@@ -64,6 +64,52 @@ async fn is_gone(node: &Arc<Node>, table: u64) -> bool {
     matches!(node.tablets(&table_range(table)).await, Err(TxnError::NoSuchTablet { .. }))
 }
 
+/// The size of the record that a replica of [`TABLE`]'s first tablet stores with every log entry.
+fn state_bytes(cluster: &Cluster) -> usize {
+    let name = [b"tablet/".as_slice(), &2_u64.to_be_bytes(), b"/head"].concat();
+    cluster.snapshot(1).record(&name).expect("readable").expect("stored").len()
+}
+
+#[test]
+fn a_tablet_keeps_no_fences_of_the_tables_that_it_was_written_with() {
+    run(1, "local", Duration::ZERO, |cluster| async move {
+        cluster.create_tablet(1).await;
+        let (node, mut sizes) = (cluster.node(1), Vec::new());
+        for _ in 0..20 {
+            let txn = begin(&node);
+            let other = new_table(create(&node, &txn).await);
+            for table in [TABLE, other] {
+                txn.planned_under(table, 1).expect("the only version");
+            }
+            txn.put(key(1), b"row".to_vec());
+            txn.commit().await.expect("committed");
+            node.env().sleep(Duration::from_millis(500)).await;
+            sizes.push(state_bytes(&cluster));
+        }
+        // Timestamps are encoded with a variable length.
+        assert!(sizes[19] <= sizes[0] + 2, "{sizes:?}");
+    });
+}
+
+#[test]
+fn a_commit_passes_the_fences_of_its_root_and_interleaved_tables() {
+    run(1, "local", Duration::ZERO, |cluster| async move {
+        cluster.create_tablet(1).await;
+        let node = cluster.node(1);
+        let interleaved = new_table(node.new_object_id(None).await.expect("an id"));
+        for table in [TABLE, interleaved] {
+            let write = async |version| {
+                let txn = begin(&node);
+                txn.planned_under(table, version)?;
+                txn.put(key(1), b"row".to_vec());
+                txn.commit().await
+            };
+            write(2).await.expect("committed");
+            assert!(matches!(write(1).await, Err(TxnError::SchemaChanged { .. })), "{table}");
+        }
+    });
+}
+
 #[test]
 fn a_table_is_there_with_its_rows_or_not_at_all() {
     run(1, "us-eu-3", Duration::from_millis(4), |cluster| async move {

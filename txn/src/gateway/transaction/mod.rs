@@ -153,6 +153,7 @@ impl Transaction {
     /// Records that the commit gives a table a new schema version. After the commit, the tablets in
     /// `range` refuse requests that were planned under older versions. A `version` of `u64::MAX`
     /// drops the table. The caller must have locked the whole range ([`Transaction::lock_to_alter`]).
+    /// If the table has tablets of its own, `range` must lie within them: commits check no others.
     pub fn fences(&self, table: u64, version: u64, range: KeyRange) {
         let mut state = self.state();
         state.schema.remove(&table);

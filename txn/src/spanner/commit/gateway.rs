@@ -209,13 +209,18 @@ fn parts(
 ) -> Vec<Part> {
     let (epochs, state) = (txn.held.granted(), txn.state());
     let large = writes.values().any(|(_, staged)| staged.is_some());
+    // A tablet keeps a fence for every table whose version it is sent, and stores them with each entry.
+    // It therefore gets no version of a table that is known to lie in other tablets.
+    let ranges: Vec<_> = state.schema.keys().map(|it| txn.node.tablet_map.range_of(*it)).collect();
     let part = |(tablet, (mutations, staged))| {
         let known = txn.node.tablet_map.get(tablet);
-        let concerns = |range| known.as_ref().is_none_or(|known| known.range.overlaps(range));
+        let concerns = |range: &_| known.as_ref().is_none_or(|known| known.range.overlaps(range));
         let fences = state.fences.iter().filter(|(_, (_, range))| concerns(range));
         let fences: Vec<_> = fences.map(|(table, (version, _))| (*table, *version)).collect();
         let (alters, held) = (!fences.is_empty(), epochs.get(&tablet).copied());
-        let planned = state.schema.iter().filter(|_| tablet != SYSTEM_TABLET);
+        let planned = state.schema.iter().zip(&ranges).filter_map(|(planned, range)| {
+            (tablet != SYSTEM_TABLET && range.as_ref().is_none_or(concerns)).then_some(planned)
+        });
         let schema = planned.map(|(table, version)| (*table, *version)).chain(fences).collect();
         let reads = reads.remove(&tablet).unwrap_or_default();
         Part { tablet, txn: txn.meta, held, schema, mutations, staged, alters, large, reads }

@@ -25,8 +25,8 @@ pub(crate) struct Part {
     /// The token that was granted with the transaction's earlier locks in this tablet, if any. The
     /// leader uses it to detect that those locks were lost, and then aborts the transaction.
     pub(crate) held: Option<LockEpoch>,
-    /// A `(table id, schema version)` pair for each table that the transaction has used. The
-    /// version is the one for which its statements were planned.
+    /// A `(table id, schema version)` pair for each table that the transaction has used and that may
+    /// have rows in this tablet. The version is the one for which its statements were planned.
     pub(crate) schema: Vec<(u64, u64)>,
     /// The changes, at most one per key.
     pub(crate) mutations: Vec<Mutation>,
