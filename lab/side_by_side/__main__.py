@@ -120,7 +120,8 @@ def sustain(system: str, binary: Path, row: Row, runs: int) -> str:
     """Repeats a row on one cluster.
 
     A machine's speed can drift by more than a cluster slows down. The last run of Meridian is
-    therefore followed by one at the same time as the second run of another cluster.
+    therefore followed by two at the same time as the first two runs of another cluster. The first
+    of them is not reported, because that cluster has been idle and starts with empty memtables.
     """
     if system not in ("Meridian", "Calvin"):
         return series([sample for _, sample in run_system(system, binary, [row] * runs)])
@@ -133,10 +134,10 @@ def sustain(system: str, binary: Path, row: Row, runs: int) -> str:
         ThreadPoolExecutor() as pool,
     ):
         row.load(young)
-        row.drive(young)
 
         def run_both(old: Cluster) -> None:
-            together.extend(pool.map(measure, (old, young), (row.drive, row.drive)))
+            for _ in range(2):
+                together[:] = pool.map(measure, (old, young), (row.drive, row.drive))
 
         samples = run_system(system, binary, [row] * runs, run_both)
     return f"{series([sample for _, sample in samples])}\n\n{old_against_young(*together)}"

@@ -62,7 +62,7 @@ def series(samples: list[Sample]) -> str:
 def old_against_young(old: Sample, young: Sample) -> str:
     """Two runs that shared the machine, so that its speed cancels out."""
     return (
-        "One more run, at the same time as the second run of another cluster: "
+        "A later run, at the same time as the second run of another cluster: "
         f"{old.per_second:,.0f} against {young.per_second:,.0f} per second "
         f"({old.per_second / young.per_second:.0%}), "
         f"and {old.cpu_ms:.3g} against {young.cpu_ms:.3g} ms of CPU time."
