@@ -21,6 +21,7 @@ use crate::plan::stored::{self, StoredExpression};
 use crate::plan::user_objects::with_value;
 use crate::plan::{Scope, domains};
 use crate::rewrite::dialect::MAX_PRECISION;
+use crate::tablets::write_counts::counted_columns;
 
 /// How a table's rows are stored, indexed and related to those of other tables.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub(crate) struct BoundTable {
     pub(crate) references: Vec<Arc<Reference>>,
     /// The ids of the columns that foreign keys refer to.
     pub(crate) referenced: Vec<u32>,
+    /// The positions of the columns that have statistics.
+    pub(crate) counted: Vec<usize>,
     /// In the order in which they fire.
     pub(crate) triggers: Vec<BoundTrigger>,
 }
@@ -59,6 +62,7 @@ impl BoundTable {
                 .filter(|_| is_enforced)
                 .flat_map(|(_, key)| &key.parent_columns)
                 .collect();
+            let counted: Vec<_> = counted_columns(snapshot, table).into_keys().collect();
             Ok(Self {
                 info: Arc::clone(table),
                 codec: codec::row_codec(table)?,
@@ -68,6 +72,7 @@ impl BoundTable {
                     .any(|it| snapshot.computed(it.id).is_some()),
                 references: references.collect::<Result<_, _>>()?,
                 referenced: referenced.into_iter().copied().collect(),
+                counted: table.positions_of(&counted).collect(),
                 triggers: triggers
                     .enabled()
                     .map(|it| BoundTrigger::new(scope, table, it))

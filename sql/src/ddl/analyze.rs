@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_sql_catalog::{
-    CatalogSnapshot, ColumnInfo, Statistics, TableInfo, statistics_row, statistics_row_key,
+    CatalogSnapshot, Statistics, TableInfo, statistics_row, statistics_row_key,
 };
 use meridian_sql_parser::build;
 use meridian_sql_types::{Notice, SqlError, SqlState};
@@ -25,6 +24,7 @@ use crate::exec::scan::Reads;
 use crate::plan::Template;
 use crate::query;
 use crate::tablets::Transaction;
+use crate::tablets::write_counts::counted_columns;
 
 /// Counts these tables, or all where none is named.
 pub(super) async fn analyze(
@@ -136,15 +136,7 @@ pub(super) async fn count(
     table: &TableInfo,
 ) -> Result<Statistics, SqlError> {
     let catalog = context.catalog();
-    let indexes = catalog.indexes_of(table.id).flat_map(|index| index.key_columns());
-    let columns: BTreeMap<u32, &ColumnInfo> = table
-        .key_columns()
-        .chain(indexes)
-        .filter(|column| table.columns.iter().any(|own| own.id == column.id))
-        .filter(|column| !column.is_hidden() && !column.pg_type.arrow_type().is_floating())
-        .filter(|column| !matches!(column.pg_type.arrow_type(), DataType::Null))
-        .map(|column| (column.id, column))
-        .collect();
+    let columns = counted_columns(&catalog, table);
     let distinct = columns
         .values()
         .map(|it| build::call("approx_distinct", vec![build::column(&table.name, &it.name)]));

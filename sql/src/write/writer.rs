@@ -27,6 +27,7 @@ use crate::expr::{Request, Row};
 use crate::plan::supplied::{Supplies, WRITTEN};
 use crate::query::row_versions;
 use crate::tablets::Transaction;
+use crate::tablets::write_counts::Writes;
 
 /// Writes the rows of one INSERT, UPDATE, DELETE or COPY.
 pub(super) struct TableWriter<'w> {
@@ -40,6 +41,8 @@ pub(super) struct TableWriter<'w> {
     /// The rows that RETURNING has not seen.
     unreturned: RowSet,
     written: Written,
+    /// See [`Writes::neutral`].
+    neutral_updates: u64,
 }
 
 impl<'w> TableWriter<'w> {
@@ -58,6 +61,7 @@ impl<'w> TableWriter<'w> {
             unchecked,
             unreturned,
             written: Written::default(),
+            neutral_updates: 0,
         })
     }
 
@@ -110,6 +114,8 @@ impl<'w> TableWriter<'w> {
     ) -> Result<(), QueryError> {
         let (own, before) = (&new[..old.1.len()], old.1);
         self.changes.write(&self.write.table, Some(old), Some(own))?;
+        let is_neutral = self.write.table.counted.iter().all(|&at| own[at] == before[at]);
+        self.neutral_updates += u64::from(is_neutral);
         self.note(TriggerEvent::Update, Some(before), new).await
     }
 
@@ -175,11 +181,8 @@ impl<'w> TableWriter<'w> {
         if self.written.returned.is_none() || !self.unreturned.is_empty() {
             self.compute_returning().await?;
         }
-        self.work
-            .execution
-            .resources
-            .write_counts
-            .add(self.write.table.info.id, self.written.count);
+        let writes = Writes { rows: self.written.count, neutral: self.neutral_updates };
+        self.work.execution.resources.write_counts.add(self.write.table.info.id, writes);
         Ok(self.written)
     }
 
