@@ -78,7 +78,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
 async fn collect(node: Weak<Node>, retention: Duration) {
     let interval = (retention / 4).clamp(garbage::INTERVAL.0, garbage::INTERVAL.1);
     let (mut silent, mut before) = (BTreeSet::new(), Done::default());
-    // `collected` is the horizon at which this node last removed old versions. `due` is the
+    // `collected` is a horizon at which this node has no obsolete versions. `due` is the
     // timestamp that the horizon should eventually reach: that of the last executed input. It is
     // `None` while the horizon need not rise.
     let (mut collected, mut due) = (Timestamp::MIN, None);
@@ -93,7 +93,7 @@ async fn collect(node: Weak<Node>, retention: Duration) {
         // them (`has_past`).
         if horizon > collected && !calvin.history().has_past() {
             match remove_old_versions(&node, horizon).await {
-                Ok(()) => collected = horizon,
+                Ok(through) => collected = through,
                 Err(error) => tracing::debug!(%error, "old versions were not collected"),
             }
         }
@@ -121,8 +121,9 @@ async fn collect(node: Weak<Node>, retention: Duration) {
 }
 
 /// Removes the local versions that are obsolete at the horizon, in short scans with pauses between
-/// them.
-async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<()> {
+/// them. Returns the highest horizon at which nothing more can be obsolete.
+async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<Timestamp> {
+    let mut through = node.calvin().visible().max(horizon);
     let mut next = Some(Vec::new());
     while let Some(start) = next.take() {
         let slice = scan_slice(node, &KeyRange::new(start.clone(), None), horizon)?;
@@ -131,10 +132,11 @@ async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<()>
             batch.collect_garbage(KeyRange::new(start, slice.next.clone()), horizon);
             node.storage.data.commit(batch)?;
         }
+        through = through.min(slice.live_through);
         slice.pause(node).await;
         next = slice.next;
     }
-    Ok(())
+    Ok(through)
 }
 
 /// Submits an input that raises the horizon on all nodes. Then submits the removal of each tablet

@@ -60,11 +60,13 @@ pub(crate) async fn find_horizon(
 }
 
 /// The result of scanning one slice of keys.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Slice {
     versions: u64,
     /// The number of obsolete versions.
     pub(crate) garbage: u64,
+    /// The highest horizon at which none of the other versions is obsolete.
+    pub(crate) live_through: Timestamp,
     /// The first key of the next slice. `None` if the scan has reached the end of the range.
     pub(crate) next: Option<Vec<u8>>,
 }
@@ -79,27 +81,30 @@ impl Slice {
 
 /// Counts the obsolete versions in the first slice of a range.
 pub(crate) fn scan_slice(node: &Node, rest: &KeyRange, horizon: Timestamp) -> Result<Slice> {
-    let mut slice = Slice::default();
+    let mut slice = Slice { versions: 0, garbage: 0, live_through: Timestamp::MAX, next: None };
     let mut bytes = 0;
-    // The current key, and whether its newest version at or below the horizon was already seen.
-    let mut last: Option<(Vec<u8>, bool)> = None;
+    // The versions of a key come newest first.
+    let mut last: Option<(Vec<u8>, Timestamp)> = None;
     for version in node.storage.data.snapshot()?.versions(rest)? {
         let (key, at, value) = version?;
-        let is_shadowed = match &last {
-            Some((before, is_shadowed)) if *before == key => *is_shadowed,
+        let replaced_at = match &last {
+            Some((before, newer)) if *before == key => *newer,
             // End the slice only at a new key, so that all versions of a key are in one slice.
             _ if bytes >= SLICE => {
                 slice.next = Some(key);
                 break;
             }
-            _ => false,
+            _ => Timestamp::MAX,
         };
         bytes += key.len() + value.as_ref().map_or(0, Vec::len) + 8;
         slice.versions += 1;
-        if at <= horizon && (is_shadowed || value.is_none()) {
+        let obsolete_at = if value.is_none() { at } else { replaced_at };
+        if obsolete_at <= horizon {
             slice.garbage += 1;
+        } else {
+            slice.live_through = slice.live_through.min(obsolete_at.prev());
         }
-        last = Some((key, is_shadowed || at <= horizon));
+        last = Some((key, at));
     }
     Ok(slice)
 }

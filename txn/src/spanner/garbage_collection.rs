@@ -14,7 +14,8 @@
 //! snapshot as the rows, so a read that is too old fails with [`TxnError::TooOld`] and never
 //! returns partial data.
 //!
-//! A tablet without new writes is not scanned again, except once by each new leader.
+//! A scan also finds when the next version becomes obsolete. The tablet is not scanned again until the
+//! horizon reaches that time or a later write, except once by each new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -38,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 struct Progress {
     term: u64,
     generation: Generation,
-    /// The horizon of the last complete pass.
+    /// No version is obsolete at this horizon.
     through: Timestamp,
 }
 
@@ -69,7 +70,7 @@ pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
 }
 
 /// Returns the tablet's progress if another pass is due: this node leads the tablet, and the tablet
-/// has writes above the last pass's horizon.
+/// has writes above [`Progress::through`].
 fn due(tablet: &Tablet, progress: &BTreeMap<TabletId, Progress>) -> Option<Progress> {
     let (term, (generation, last_write)) =
         tablet.replica().leader_term().zip(tablet.machine().progress())?;
@@ -88,7 +89,9 @@ async fn collect(
 ) -> Result<Progress> {
     let id = tablet.id();
     let closed = reads::close_timestamp(tablet, node.clock().now().earliest.prev());
-    let horizon = closed.map_or(Timestamp::MIN, |(_, closed)| horizon.min(closed.at));
+    // The scan sees every write up to the closed timestamp.
+    let mut through = closed.map_or(Timestamp::MIN, |(_, closed)| closed.at);
+    let horizon = horizon.min(through);
     if horizon <= before.through {
         return Ok(before);
     }
@@ -107,8 +110,9 @@ async fn collect(
             };
             done.map_err(late)??;
         }
+        through = through.min(slice.live_through);
         slice.pause(node).await;
         next = slice.next;
     }
-    Ok(Progress { through: horizon, ..before })
+    Ok(Progress { through, ..before })
 }

@@ -11,6 +11,7 @@ mod early_release;
 mod elections;
 mod epochs;
 mod floors;
+mod garbage;
 mod kv;
 mod large;
 mod latency;
