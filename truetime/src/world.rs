@@ -445,13 +445,17 @@ impl NodeEnvironment {
         });
     }
 
-    /// Occupies the first free one of `servers` for `price`, and completes `delay` after that.
+    /// Occupies the first free one of `servers` for `price`. On an idle node, it completes up to `idle` after that.
     fn occupy(
         &self,
         servers: &Mutex<Vec<Moment>>,
         price: Duration,
-        delay: Duration,
+        idle: Duration,
     ) -> BoxFuture<'static, ()> {
+        let delay = match idle.is_zero() {
+            true => idle,
+            false => lock(&self.activity).record(self.moment(), price, idle),
+        };
         if price.is_zero() && delay.is_zero() {
             return futures::future::ready(()).boxed();
         }
@@ -463,11 +467,11 @@ impl NodeEnvironment {
         self.sleep_until(done.plus(delay))
     }
 
-    fn occupy_core(&self, price: Duration, delay: Duration) -> BoxFuture<'static, ()> {
+    fn occupy_core(&self, price: Duration, idle: Duration) -> BoxFuture<'static, ()> {
         if !price.is_zero() {
             self.busy_nanos.fetch_add(nanos(price), Ordering::Relaxed);
         }
-        self.occupy(&self.cores, price, delay)
+        self.occupy(&self.cores, price, idle)
     }
 
     /// The world that the node lives in.
@@ -548,21 +552,17 @@ impl Environment for NodeEnvironment {
         };
         count.fetch_add(by, Ordering::Relaxed);
         let costs = &self.world.0.cost;
-        let price = costs.prices.price(work);
+        let (price, idle) = (costs.prices.price(work), costs.idle.price(work));
         match work {
-            Work::Sync => self.occupy(&self.disk, price, Duration::ZERO),
-            Work::Statement if !costs.idle_statement.is_zero() => {
-                let delay = lock(&self.activity).statement(self.moment(), costs);
-                self.occupy_core(price, delay)
-            }
-            _ => self.occupy_core(price, Duration::ZERO),
+            Work::Sync => self.occupy(&self.disk, price, idle),
+            _ => self.occupy_core(price, idle),
         }
     }
 
     fn seek(&self, count: u64) -> BoxFuture<'static, ()> {
         self.world.0.worked.seeks.fetch_add(count, Ordering::Relaxed);
-        let price = self.world.0.cost.seek * u32::try_from(count).unwrap_or(u32::MAX);
-        self.occupy_core(price, Duration::ZERO)
+        let (costs, count) = (&self.world.0.cost, u32::try_from(count).unwrap_or(u32::MAX));
+        self.occupy_core(costs.seek * count, costs.idle_seek * count)
     }
 
     fn busy_time(&self) -> Duration {

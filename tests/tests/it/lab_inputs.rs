@@ -121,6 +121,18 @@ async fn shipped_experiments_run_in_any_folder() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
+async fn an_experiment_reads_the_output_of_a_calibration() {
+    let home = tempfile::tempdir().expect("a folder");
+    let times = succeeds(home.path(), &["lab", "calibrate", "--duration", "100ms"]).await;
+    assert_eq!(times.matches("idle-sync = ").count(), 2, "{times}");
+    fs::write(home.path().join("times.toml"), times).expect("written");
+    let experiment = "service-times = 'times.toml'\nduration = '1s'\n[workload]\nname = 'rows'\n";
+    fs::write(home.path().join("own.toml"), experiment).expect("written");
+    succeeds(home.path(), &["lab", "run", "own.toml", "--out", "out"]).await;
+}
+
+#[tokio::test]
 async fn an_epsilon_above_the_limit_is_refused_everywhere() {
     let home = tempfile::tempdir().expect("a folder");
     for command in [&["demo"][..], &["lab", "compare"], &["lab", "trace"]] {

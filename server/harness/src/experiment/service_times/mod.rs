@@ -36,9 +36,18 @@ pub struct Calibration {
     /// See [`WorkCosts::seek`].
     #[serde(default)]
     pub seek: Span,
-    /// See [`WorkCosts::idle_statement`].
+    /// What a statement takes in addition on an [idle](WorkCosts::idle) node.
     #[serde(default)]
     pub idle_statement: Span,
+    /// The same for a row written.
+    #[serde(default)]
+    pub idle_row_written: Span,
+    /// The same for a durable write.
+    #[serde(default)]
+    pub idle_sync: Span,
+    /// The same for a seek.
+    #[serde(default)]
+    pub idle_seek: Span,
 }
 
 /// Why a file of service times is of no use.
@@ -80,14 +89,20 @@ impl fmt::Display for Calibration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", ServiceTimes::from(*self))?;
         writeln!(f, "seek = \"{}\"", self.seek)?;
-        write!(f, "idle-statement = \"{}\"", self.idle_statement)
+        writeln!(f, "idle-statement = \"{}\"", self.idle_statement)?;
+        writeln!(f, "idle-row-written = \"{}\"", self.idle_row_written)?;
+        writeln!(f, "idle-sync = \"{}\"", self.idle_sync)?;
+        write!(f, "idle-seek = \"{}\"", self.idle_seek)
     }
 }
 
 impl From<Calibration> for WorkCosts {
     fn from(times: Calibration) -> Self {
         let mut costs = Self::from(CostModel::from(ServiceTimes::from(times)));
-        (costs.seek, costs.idle_statement) = (times.seek.0, times.idle_statement.0);
+        (costs.seek, costs.idle_seek) = (times.seek.0, times.idle_seek.0);
+        costs.idle.statement = times.idle_statement.0;
+        costs.idle.row_written = times.idle_row_written.0;
+        costs.idle.sync = times.idle_sync.0;
         costs
     }
 }

@@ -21,12 +21,7 @@ pub(super) const BUSY: [BusyLoad; 8] = [
         let from = n % (ROWS - 1_000);
         (sql.to_owned(), vec![from.to_string(), (from + 1_000).to_string()])
     }),
-    ("joins of 100 rows", 0, |n| {
-        let sql = "SELECT count(price) FROM entries JOIN items ON items.id = item \
-                   WHERE entries.id >= $1 AND entries.id < $2";
-        let from = n % (ITEMS - 100);
-        (sql.to_owned(), vec![from.to_string(), (from + 100).to_string()])
-    }),
+    ("joins of 100 rows", 0, |n| (JOIN.to_owned(), range(n, MANY).to_vec())),
     ("updates of a row", 0, |n| {
         ("UPDATE rows SET v = v + 1 WHERE k = $1".to_owned(), vec![(n * 7 % ROWS).to_string()])
     }),
@@ -80,4 +75,20 @@ pub(super) const MIXED: [&str; 6] = [
 
 pub(super) fn item(turn: u64) -> String {
     (turn * 37 % (ITEMS - 10)).to_string()
+}
+
+/// The number of rows in a join or a large commit.
+pub(super) const MANY: u32 = 100;
+
+/// Looks up one row for each row of a [`range`].
+pub(super) const JOIN: &str = "SELECT count(price) FROM entries JOIN items ON items.id = item \
+                               WHERE entries.id >= $1 AND entries.id < $2";
+
+/// Updates the rows of a [`range`].
+pub(super) const UPDATE: &str = "UPDATE entries SET amount = amount + 1 WHERE id >= $1 AND id < $2";
+
+/// The bounds of so many rows of `entries`.
+pub(super) fn range(turn: u64, rows: u32) -> [String; 2] {
+    let from = turn * 101 % (ITEMS - u64::from(rows));
+    [from, from + u64::from(rows)].map(|bound| bound.to_string())
 }

@@ -6,8 +6,7 @@
 //! errors. The time of a small fsync is measured separately, and added to the CPU cost of a log
 //! write, which includes replicating and applying it.
 //!
-//! One client then runs transactions of various statements, with pauses. What these take beyond the fitted
-//! times is the cost of a statement on an idle node.
+//! The costs on an idle node are then measured under two-phase commit, and apply to all protocols.
 //!
 //! All protocols share the code that executes a statement and reads rows, so Calvin takes these
 //! costs from the first fit. Its own loads could not tell them from the cost of its messages.
@@ -18,6 +17,7 @@
 //! * Contention on mutexes and CPU caches is not modelled.
 
 mod fit;
+mod idle;
 mod loads;
 
 use std::fs::{self, File};
@@ -36,8 +36,9 @@ use meridian_server_node::console::say;
 use meridian_server_node::options::{DataPlace, duration, fresh_seed};
 use meridian_truetime::{Env, EnvironmentExt, World};
 
-use self::fit::{Counts, KINDS, fit_remaining, together};
-use self::loads::{BUSY, Draw, MIXED, ROWS, item, setup};
+use self::fit::{Counts, KINDS, fit_remaining};
+use self::idle::IdleTimes;
+use self::loads::{BUSY, Draw, ROWS, setup};
 
 /// The options of `meridian lab calibrate`.
 #[derive(Clone, Debug, Args)]
@@ -72,8 +73,6 @@ impl From<TestbedError> for CalibrateError {
 
 /// The number of clients.
 const CLIENTS: u64 = 4;
-/// The pause before each transaction on an idle cluster, which is about that of a commit across regions.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// Measures, and prints a file of service times.
 ///
@@ -104,7 +103,7 @@ pub async fn run(args: CalibrateArgs) -> Result<(), CalibrateError> {
     Ok(())
 }
 
-/// Measures one protocol. The costs of executing statements are taken from `shared`, if there is one.
+/// Measures one protocol. The idle costs and those of executing statements are taken from `shared`, if there is one.
 async fn measure(
     args: &CalibrateArgs,
     protocol: Protocol,
@@ -155,18 +154,20 @@ async fn measure(
         [it.statement, none, it.row_read, none, none, it.seek].map(|time| time.0.as_secs_f64())
     });
     let fitted = fit_remaining(&counted, &known);
-    // To a tenth of a microsecond.
-    let span = |seconds: f64| Span(Duration::from_secs_f64((seconds * 1e7).round() / 1e7));
-    let mut times = Calibration::default();
-    times.idle_statement = match shared {
-        Some(shared) => shared.idle_statement,
-        None => span(idle_statement(&testbed, &world, args.duration, &fitted).await?),
+    let idle_times = match shared {
+        Some(_) => None,
+        // Its four kinds of transactions each get the time of a load.
+        None => Some(IdleTimes::measure(&testbed, &world, 4 * args.duration, &fitted).await?),
     };
     testbed.cluster.shutdown().await;
+    let mut times = shared.unwrap_or_default();
     [times.statement, times.request, times.row_read, times.row_written, times.sync, times.seek] =
         fitted.map(span);
     times.sync.0 += durable_write(&env, &args.data_dir)?;
     times.cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if let Some(idle_times) = idle_times {
+        idle_times.complete(&mut times);
+    }
     Ok(times)
 }
 
@@ -195,34 +196,9 @@ async fn work(
     Ok(())
 }
 
-/// Runs [`MIXED`] transactions with pauses. Returns by how many seconds their statements take longer than
-/// `times` predict, as the median of the transactions.
-async fn idle_statement(
-    testbed: &Testbed<'_>,
-    world: &World,
-    lasts: Duration,
-    times: &Counts,
-) -> Result<f64, TestbedError> {
-    let env = &testbed.env;
-    let mut terminal = testbed.terminals().open(0).await.map_err(failed("no session"))?;
-    let (until, mut excess) = (env.moment().plus(lasts), Vec::new());
-    while excess.is_empty() || env.moment() < until {
-        env.sleep(PAUSE).await;
-        let (before, began) = (counts(world), env.moment());
-        terminal.execute("BEGIN").await.map_err(failed("BEGIN"))?;
-        // A statement's first execution after a pause is the slowest, and transactions have both kinds.
-        for repetition in 0..2 {
-            let values = [item(excess.len() as u64 * 2 + repetition)];
-            for sql in MIXED {
-                terminal.run(sql, &values).await.map_err(failed(sql))?;
-            }
-        }
-        let (took, done) = (env.moment().since(began), counts_since(world, &before));
-        excess.push((took.as_secs_f64() - together(&done, times)) / done[0]);
-        terminal.execute("ROLLBACK").await.map_err(failed("ROLLBACK"))?;
-    }
-    excess.sort_by(f64::total_cmp);
-    Ok(excess[excess.len() / 2].max(0.0))
+/// Rounds to a tenth of a microsecond.
+fn span(seconds: f64) -> Span {
+    Span(Duration::from_secs_f64((seconds * 1e7).round() / 1e7))
 }
 
 fn counts_since(world: &World, before: &Counts) -> Counts {
