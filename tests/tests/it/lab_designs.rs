@@ -22,17 +22,27 @@ async fn compare(options: &str) -> Vec<Row> {
 }
 
 /// Checks a row of the table in `docs/latency.md`: the medians of five presets in three regions.
-async fn assert_latencies(options: &str, expected: [[u16; 3]; 5]) {
-    let mut rows =
-        compare(&format!("--protocol commit_wait,optimistic,parallel_commit,hlc,oracle {options}"))
-            .await;
+/// Work is free, so that the result does not depend on a calibration.
+async fn assert_latencies(epsilon: &str, workload: &str, expected: [[u16; 3]; 5]) {
+    let experiment = format!(
+        "protocol = ['commit_wait', 'optimistic', 'parallel_commit', 'hlc', 'oracle']
+         topology = 'us-eu-3'
+         epsilon = '{epsilon}'
+         service = 'free'
+         warm-up = '1s'
+         duration = '1s'
+         workload = {{ {workload} }}"
+    );
+    let home = folder_with(&[("bounds.toml", &experiment)]);
+    lab(home.path(), "run bounds.toml --out out").await;
+    let mut rows = rows(&home.path().join("out"));
     rows.retain(|row| row["region"] != "all");
     assert_eq!(rows.len(), expected.as_flattened().len());
     for (row, expected) in rows.iter().zip(expected.as_flattened()) {
-        let excess = number(row, "p50_ms") - f64::from(*expected);
-        assert!((0.0..=4.0).contains(&excess), "expected {expected}: {row:?}");
+        let expected = format!("{expected}.000");
+        assert_eq!(row["p50_ms"], expected, "{row:?}");
         if row["transaction"] == "insert" {
-            assert_eq!(row["floor_ms"], format!("{expected}.000"), "{row:?}");
+            assert_eq!(row["floor_ms"], expected, "{row:?}");
         }
     }
 }
@@ -41,26 +51,23 @@ async fn assert_latencies(options: &str, expected: [[u16; 3]; 5]) {
 #[ignore = "long: .ci/full runs it"]
 async fn a_local_write_pays_for_commit_wait_or_for_the_oracle() {
     let (local, waits, fetches) = ([64, 66, 64], [200; 3], [64, 132, 128]);
-    assert_latencies("--workload micro --epsilon 4ms", [local, local, local, local, fetches]).await;
-    assert_latencies("--workload micro --epsilon 100ms", [waits, waits, waits, local, fetches])
-        .await;
+    assert_latencies("4ms", "name = 'micro'", [local, local, local, local, fetches]).await;
+    assert_latencies("100ms", "name = 'micro'", [waits, waits, waits, local, fetches]).await;
 }
 
 #[tokio::test]
 async fn parallel_commit_saves_a_round_of_replication() {
     let (two, one) = ([128, 194, 192], [64, 130, 128]);
-    assert_latencies("--participants 3 --epsilon 4ms", [two, two, one, one, [64, 196, 192]]).await;
+    let workload = "name = 'rows', participants = 3";
+    assert_latencies("4ms", workload, [two, two, one, one, [64, 196, 192]]).await;
 }
 
 #[tokio::test]
 #[ignore = "long: .ci/full runs it"]
 async fn parallel_commit_waits_for_the_farthest_vote() {
     let (two, one) = ([196, 276, 276], [132, 210, 212]);
-    assert_latencies(
-        "--participants 3 --spread --epsilon 4ms",
-        [two, two, one, one, [132, 276, 276]],
-    )
-    .await;
+    let workload = "name = 'rows', participants = 3, spread = true";
+    assert_latencies("4ms", workload, [two, two, one, one, [132, 276, 276]]).await;
 }
 
 #[tokio::test]
