@@ -23,7 +23,9 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
     """Runs a command, and returns what it printed."""
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=cwd)
     if done.returncode != 0:
-        raise BenchmarkError(f"{command[0]} failed:\n{done.stdout[-2000:]}{done.stderr[-2000:]}")
+        code, output = done.returncode, done.stdout[-2000:] + done.stderr[-2000:]
+        ending = f"was killed by signal {-code}" if code < 0 else f"failed with status {code}"
+        raise BenchmarkError(f"{command[0]} {ending}:\n{output}")
     return done.stdout
 
 
