@@ -124,7 +124,7 @@ fn run_status(args: StatusArgs) -> Result<(), Failure> {
     log_to_stderr(None)?;
     let runtime = runtime("status")?;
     let done = runtime.block_on(status::run(args));
-    runtime.shutdown_background();
+    threads::shut_down(runtime);
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -134,7 +134,7 @@ fn run_node_command(
     log_to_stderr(None)?;
     let runtime = runtime("node")?;
     let done = runtime.block_on(command);
-    runtime.shutdown_background();
+    threads::shut_down(runtime);
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -147,7 +147,7 @@ fn run_check(args: CheckArgs, levels: CheckLevels) -> Result<(), Failure> {
     log_to_stderr(None)?;
     let runtime = runtime("lab")?;
     let done = runtime.block_on(check::run_with(args, levels));
-    runtime.shutdown_background();
+    threads::shut_down(runtime);
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -161,7 +161,7 @@ fn run_workload(command: WorkloadCommand) -> Result<(), Failure> {
     log_to_stderr(None)?;
     let runtime = runtime("lab")?;
     let done = runtime.block_on(workload::run(command));
-    runtime.shutdown_background();
+    threads::shut_down(runtime);
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -182,7 +182,7 @@ fn run_calibrate(args: CalibrateArgs) -> Result<(), Failure> {
     log_to_stderr(None)?;
     let runtime = runtime("node")?;
     let done = runtime.block_on(calibrate::run(args));
-    runtime.shutdown_background();
+    threads::shut_down(runtime);
     done.map_err(|error| Failure::new(error, None::<String>))
 }
 
@@ -195,7 +195,7 @@ fn run_one_real(args: OneArgs) -> Result<(), Failure> {
     log_if_asked()?;
     let runtime = runtime("node")?;
     let done = runtime.block_on(run::one_real(args));
-    runtime.shutdown_background();
+    threads::shut_down(runtime);
     done.map_err(|error| Failure::new(error, None::<String>))
 }
 
@@ -209,8 +209,8 @@ fn serve<T, F: Future<Output = T>>(run: impl FnOnce(Handle) -> F) -> Result<T, F
         .map_err(|error| Failure::new(error, None::<String>))?;
     let result = runtime.block_on(run(computing.handle().clone()));
     // What still runs has had its chance.
-    runtime.shutdown_background();
-    computing.shutdown_background();
+    threads::shut_down(runtime);
+    threads::shut_down(computing);
     Ok(result)
 }
 

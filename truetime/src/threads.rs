@@ -16,6 +16,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::io;
+use std::mem::ManuallyDrop;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
@@ -180,6 +181,17 @@ pub(crate) fn guarded<T>(poll: impl FnOnce() -> T) -> T {
     })
 }
 
+/// Stops a runtime without waiting for its threads. Any thread can call it, also one of the runtime's.
+///
+/// Another thread joins them. [`Runtime::shutdown_background`] would detach them while they exit, and
+/// glibc's `pthread_detach` can then read a stack that has been unmapped (glibc bug 19951).
+pub fn shut_down(runtime: Runtime) {
+    // If no thread can be started, the runtime is leaked. Dropping it here could block or panic.
+    let runtime = ManuallyDrop::new(runtime);
+    let joining = std::thread::Builder::new().name("shutdown".to_owned());
+    let _ = joining.spawn(move || drop(ManuallyDrop::into_inner(runtime)));
+}
+
 /// A runtime that can be dropped anywhere, also by one of its own tasks.
 #[derive(Debug)]
 pub(crate) struct OwnedRuntime {
@@ -196,7 +208,7 @@ impl From<Runtime> for OwnedRuntime {
 impl Drop for OwnedRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            shut_down(runtime);
         }
     }
 }
@@ -224,6 +236,31 @@ mod tests {
             }
             all.wait();
         });
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    fn a_shutdown_neither_awaits_nor_detaches_the_workers() {
+        let runtime = runtime_of(2, "node", 1 << 20).expect("a runtime");
+        let (step, (report, reports)) = (Arc::new(Barrier::new(2)), mpsc::channel());
+        let (in_task, pending) = (Arc::clone(&step), report.clone());
+        runtime.spawn(async move {
+            let _dropped_by_the_shutdown = pending;
+            std::future::pending::<()>().await;
+        });
+        runtime.spawn(async move {
+            in_task.wait();
+            in_task.wait();
+            // SAFETY: this thread exists, and a null pointer asks for no result.
+            #[expect(unsafe_code, reason = "one call of the C library")]
+            let error = unsafe { libc::pthread_join(libc::pthread_self(), std::ptr::null_mut()) };
+            report.send(error).expect("the test waits");
+        });
+        step.wait();
+        shut_down(runtime);
+        step.wait();
+        // A detached thread would get EINVAL.
+        assert_eq!(reports.iter().collect::<Vec<_>>(), [libc::EDEADLK]);
     }
 
     #[test]

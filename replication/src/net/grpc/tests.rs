@@ -535,6 +535,7 @@ fn a_connection_outlives_the_query_that_needed_it_first() {
         let (outgoing, mut incoming) = opened.await.unwrap();
         assert_eq!(incoming.next().await.unwrap().unwrap(), "one");
         // Its tasks end here.
+        #[expect(clippy::disallowed_methods, reason = "it must begin before the next send")]
         query.shutdown_background();
         outgoing.send(Bytes::from_static(b"two")).await.unwrap();
         let answer = env.timeout(30 * SECOND, incoming.next()).await.expect("it hangs");

@@ -92,11 +92,18 @@ fn run_with_timeout<T: Send + 'static>(
 ) -> io::Result<Result<T, String>> {
     let (tell, told) = channel();
     let thread = std::thread::Builder::new().stack_size(meridian_sql::STACK);
-    thread.spawn(move || {
+    let thread = thread.spawn(move || {
         // After the timeout the receiver is gone.
         let _ = tell.send(catch_unwind(AssertUnwindSafe(play)));
     })?;
-    Ok(match told.recv_timeout(patience) {
+    let outcome = told.recv_timeout(patience);
+    // Dropping the handle would detach the thread; `threads::shut_down` says why that is unsafe.
+    if matches!(outcome, Err(RecvTimeoutError::Timeout)) {
+        std::mem::forget(thread);
+    } else {
+        let _ = thread.join();
+    }
+    Ok(match outcome {
         Ok(Ok(played)) => Ok(played),
         Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => {
             Err("the simulation has panicked".to_owned())
