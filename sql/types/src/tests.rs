@@ -185,6 +185,15 @@ fn malformed_binary_is_an_error() {
     }
 }
 
+/// An interval whose fields are often at their limits.
+pub(crate) fn interval() -> impl Strategy<Value = IntervalMonthDayNano> {
+    const LIMIT: i64 = i64::MAX / 1000;
+    let field = || prop_oneof![any::<i32>(), Just(i32::MIN), Just(i32::MAX), -40..40];
+    let micros = prop_oneof![-LIMIT..=LIMIT, Just(-LIMIT), Just(LIMIT), -2..2_i64];
+    (field(), field(), micros)
+        .prop_map(|(months, days, micros)| IntervalMonthDayNano::new(months, days, micros * 1000))
+}
+
 /// A type and a value of it that a column may hold.
 pub(crate) fn typed_value() -> impl Strategy<Value = (PgType, ScalarValue)> {
     let numeric = (1_u8..=38).prop_flat_map(|precision| {
@@ -202,11 +211,6 @@ pub(crate) fn typed_value() -> impl Strategy<Value = (PgType, ScalarValue)> {
         Just(i64::MAX),
         -10_000_000_i64..10_000_000,
     ];
-    let interval = (any::<i32>(), any::<i32>(), -9_223_372_036_854_775..9_223_372_036_854_775_i64)
-        .prop_map(|(months, days, micros)| {
-            let value = IntervalMonthDayNano::new(months, days, micros * 1000);
-            (PgType::Interval, ScalarValue::IntervalMonthDayNano(Some(value)))
-        });
     let text = "[^\\x00]{0,20}";
     prop_oneof![
         any::<bool>().prop_map(|v| (PgType::Bool, ScalarValue::Boolean(Some(v)))),
@@ -234,7 +238,7 @@ pub(crate) fn typed_value() -> impl Strategy<Value = (PgType, ScalarValue)> {
         micros.prop_map(|v| {
             (PgType::Timestamptz, ScalarValue::TimestampMicrosecond(Some(v), Some("UTC".into())))
         }),
-        interval,
+        interval().prop_map(|v| (PgType::Interval, ScalarValue::IntervalMonthDayNano(Some(v)))),
         any::<[u8; 16]>()
             .prop_map(|v| (PgType::Uuid, ScalarValue::FixedSizeBinary(16, Some(v.to_vec())))),
         proptest::collection::vec(any::<i32>(), 0..4).prop_map(|v| (

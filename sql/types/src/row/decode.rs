@@ -400,15 +400,17 @@ impl Builder {
 }
 
 /// An interval that compares equal to one of so many microseconds: days, and the rest as time.
+/// Months are used if the days overflow, and the time takes what fits into neither.
 fn spread(micros: i128) -> Option<IntervalMonthDayNano> {
     const MICROS_PER_DAY: i128 = 86_400_000_000;
-    let days = micros.div_euclid(MICROS_PER_DAY);
-    let nanos = micros.rem_euclid(MICROS_PER_DAY) * 1000;
-    // More days than an i32 holds come of months.
-    let months = if i32::try_from(days).is_ok() { 0 } else { days / 30 };
+    let clamped = |count: i128| count.clamp(i32::MIN.into(), i32::MAX.into());
+    let all_days = micros.div_euclid(MICROS_PER_DAY);
+    let months = if i32::try_from(all_days).is_ok() { 0 } else { clamped(all_days / 30) };
+    let days = clamped(all_days - months * 30);
+    let time = i64::try_from(micros - (months * 30 + days) * MICROS_PER_DAY).ok()?;
     Some(IntervalMonthDayNano::new(
         i32::try_from(months).ok()?,
-        i32::try_from(days - months * 30).ok()?,
-        i64::try_from(nanos).ok()?,
+        i32::try_from(days).ok()?,
+        time.checked_mul(1000)?,
     ))
 }

@@ -13,8 +13,9 @@ use super::{KeyColumn, RowCodec, RowColumn, RowSchema};
 use crate::convert::text;
 use crate::error::SqlState;
 use crate::format::SessionFormat;
+use crate::numeric::unconstrained;
 use crate::pg_type::PgType;
-use crate::tests::typed_value;
+use crate::tests::{interval, typed_value};
 
 fn null(pg_type: PgType) -> ScalarValue {
     ScalarValue::try_from(&pg_type.arrow_type()).expect("a type with a NULL")
@@ -60,6 +61,9 @@ fn compare(a: &ScalarValue, b: &ScalarValue) -> Ordering {
             ScalarValue::IntervalMonthDayNano(Some(a)),
             ScalarValue::IntervalMonthDayNano(Some(b)),
         ) => normalized(*a).cmp(&normalized(*b)),
+        (ScalarValue::Decimal256(Some(a), ..), ScalarValue::Decimal256(Some(b), ..)) => {
+            unconstrained::plain(*a).cmp(&unconstrained::plain(*b))
+        }
         _ => a.partial_cmp(b).expect("values of one type"),
     }
 }
@@ -76,10 +80,19 @@ fn same(a: &ScalarValue, b: &ScalarValue) -> bool {
     }
 }
 
+/// Like [`typed_value`], with unconstrained numbers in the form that columns hold.
+fn stored_value() -> impl Strategy<Value = (PgType, ScalarValue)> {
+    let number = r"-?[0-9]{1,38}(\.[0-9]{1,36})?".prop_map(|digits| {
+        let packed = unconstrained::pack(&digits.parse().expect("a number")).expect("it fits");
+        (PgType::UnboundedNumeric, ScalarValue::Decimal256(Some(packed), 76, 38))
+    });
+    prop_oneof![10 => typed_value(), 1 => number]
+}
+
 /// Columns with a few rows of values, some of them NULL.
 fn rows() -> impl Strategy<Value = (Vec<PgType>, Vec<Vec<ScalarValue>>)> {
     // A type and five values of it: a value of each column's type is found by asking often enough.
-    let column = (typed_value(), any::<u64>()).prop_map(|((pg_type, value), seed)| {
+    let column = (stored_value(), any::<u64>()).prop_map(|((pg_type, value), seed)| {
         let values = (0..5_u32).map(|row| match (seed >> (row * 2)) & 3 {
             0 => null(pg_type),
             _ => value.clone(),
@@ -144,9 +157,17 @@ proptest! {
     }
 
     #[test]
+    fn an_interval_key_decodes_to_an_equal_interval(interval in interval(), order in order()) {
+        let codec = table(&[(PgType::Interval, false)], &[(0, order)], 1);
+        let values = [ScalarValue::IntervalMonthDayNano(Some(interval))];
+        let decoded = codec.decode_key(&codec.key_of(&values).expect("a key")).expect("decodes");
+        prop_assert_eq!(compare(&decoded[0], &values[0]), Ordering::Equal);
+    }
+
+    #[test]
     fn keys_sort_as_their_values(
-        (pg_type, a) in typed_value(),
-        others in proptest::collection::vec(typed_value(), 40),
+        (pg_type, a) in stored_value(),
+        others in proptest::collection::vec(stored_value(), 40),
         order in order(),
     ) {
         prop_assume!(key_type(pg_type).is_some());
@@ -207,8 +228,8 @@ proptest! {
     // root row's prefix and its end; each is told from the others', and finds the one above it.
     #[test]
     fn a_directory_is_one_range(
-        (root_type, root_value) in typed_value(),
-        others in proptest::collection::vec(typed_value(), 40),
+        (root_type, root_value) in stored_value(),
+        others in proptest::collection::vec(stored_value(), 40),
         below in proptest::collection::vec((any::<i64>(), ".{0,3}", 0..4_u64), 0..6),
     ) {
         prop_assume!(key_type(root_type).is_some());
