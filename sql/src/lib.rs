@@ -45,7 +45,7 @@ pub use activity::{Registration, Signal};
 pub use compat::*;
 pub use context::settings::SERVER_VERSION;
 pub use context::transaction::Series;
-pub use context::{RetryCounter, SessionParameters};
+pub use context::{PortalSnapshot, RetryCounter, SessionParameters};
 pub use copy::writer::CopyWriter;
 pub use datafusion::arrow;
 pub use datafusion::common::ScalarValue;

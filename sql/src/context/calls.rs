@@ -66,6 +66,8 @@ pub(super) struct Frame {
     pub(super) visible_writes: Option<OwnWrites>,
     /// In such a function, the snapshot of those queries below SERIALIZABLE.
     pub(super) snapshot: Option<Timestamp>,
+    /// For a portal's query, the writes from before Bind, if others have followed.
+    pub(super) portal_writes: Option<OwnWrites>,
     /// Whether a calling statement writes, with plans that a schema change would invalidate.
     is_in_write: bool,
     /// The age of the calling statement's own transaction.
@@ -232,6 +234,7 @@ impl StatementContext {
             triggers: self.frame.triggers,
             visible_writes,
             snapshot,
+            portal_writes: None,
             is_in_write,
             age: None,
         })

@@ -80,6 +80,11 @@ impl Execution {
         requests.start = Some(self.start.get_or_insert_with(|| txn.own_writes()).clone());
     }
 
+    /// Like [`Self::hide_later_writes`], from an earlier moment.
+    pub(crate) fn see_only(&mut self, requests: &mut Requests, writes: &OwnWrites) {
+        requests.start = Some(self.start.insert(writes.clone()).clone());
+    }
+
     /// How the statement's own queries read. Constraints are checked against all writes instead.
     pub(crate) fn under(&self, txn: &Arc<dyn Transaction>, modes: Modes, wait: Wait) -> Under {
         Under::new(txn, modes, wait).seeing(self.start.as_ref())

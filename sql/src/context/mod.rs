@@ -12,6 +12,7 @@ mod execution;
 mod isolation;
 mod last_commit;
 mod monitor;
+mod portal_snapshot;
 mod reads;
 mod retries;
 mod routines;
@@ -26,6 +27,7 @@ mod watch;
 
 pub(crate) use calls::{Host, Requests};
 pub(crate) use execution::Execution;
+pub use portal_snapshot::PortalSnapshot;
 pub(crate) use reads::Survey;
 pub(crate) use snapshots::TableUse;
 pub(crate) use transaction::Series;

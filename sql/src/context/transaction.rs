@@ -59,6 +59,8 @@ pub(super) struct Block {
     pub(super) work: Work,
     /// What it has changed in the catalog.
     pub(super) catalog: CatalogChanges,
+    /// How often it has changed the catalog, including changes that were rolled back.
+    pub(super) catalog_edits: u64,
     pub(super) savepoints: Vec<Point>,
     pub(super) deferred: Arc<Mutex<Deferred>>,
     /// `now()`.
@@ -238,6 +240,7 @@ impl StatementContext {
             stage: Stage::Fresh,
             work: Work::None,
             catalog: CatalogChanges::default(),
+            catalog_edits: 0,
 
             savepoints: Vec::new(),
             deferred: Arc::default(),
@@ -340,6 +343,7 @@ impl StatementContext {
     pub(crate) fn change_catalog(&mut self, change: impl FnOnce(&mut CatalogChanges)) {
         if let Some(block) = &mut self.block {
             change(&mut block.catalog);
+            block.catalog_edits += 1;
         }
     }
 

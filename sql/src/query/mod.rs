@@ -142,7 +142,11 @@ async fn try_select(
     }
     let uses = TableUse { reads: bound.may_read(), locks: bound.query()?.locking.clause.is_some() };
     context.begin_reads(&bound.effects.locks, uses).await?;
-    let (execution, mut requests) = execution_calling(context, routines);
+    let (mut execution, mut requests) = execution_calling(context, routines);
+    // A query that locks rows must not return versions that the transaction has replaced.
+    if let Some(writes) = context.portal_writes().filter(|_| !uses.locks && !locks_in_subqueries) {
+        execution.see_only(&mut requests, writes);
+    }
     requests.is_query = true;
     let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
     let (Shape { columns, schema }, output) =

@@ -430,7 +430,7 @@ async fn run(
             }
         };
         let (beats, end) = (pin!(beats), pin!(incoming.next()));
-        let run = pin!(session.execute_untimed(&prepared, values, Series::Alone));
+        let run = pin!(session.execute_untimed(&prepared, values, Series::Alone, None));
         match select(run, select(beats, end)).await {
             Either::Left((outcome, _)) => Some(outcome),
             Either::Right(_) => None,

@@ -40,7 +40,7 @@ use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::threads::blocking;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
-use meridian_txn::ClientSession;
+use meridian_txn::{ClientSession, OwnWrites};
 
 use self::calls::SessionHost;
 use self::copy::{Copy, CopyIn};
@@ -51,7 +51,7 @@ use self::timing::Timing;
 use crate::activity::Registration;
 use crate::admin::cluster_call;
 use crate::bind::Unbound;
-use crate::context::{Series, SessionParameters, StatementContext};
+use crate::context::{PortalSnapshot, Series, SessionParameters, StatementContext};
 use crate::error_mapping::{panicked, sql_error};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Resources};
@@ -131,12 +131,35 @@ impl Session {
         parameters: Vec<ScalarValue>,
         series: Series,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+        self.execute_portal(prepared, parameters, series, None)
+    }
+
+    /// What a portal for this statement keeps from Bind until [`Self::execute_portal`]. Only a query has
+    /// a snapshot before it runs.
+    #[must_use]
+    pub fn portal_snapshot(&self, prepared: &Prepared) -> Option<PortalSnapshot> {
+        prepared.unbound()?.as_query().map(|_| self.context.portal_snapshot())
+    }
+
+    /// Like [`Self::execute`], but hides the transaction's writes since the snapshot from the query.
+    ///
+    /// # Errors
+    /// As [`Self::execute`].
+    pub fn execute_portal<'a>(
+        &'a mut self,
+        prepared: &'a Prepared,
+        parameters: Vec<ScalarValue>,
+        series: Series,
+        snapshot: Option<PortalSnapshot>,
+    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
             if series == Series::Part {
                 self.publish(|_| ());
             }
             let timer = self.start_timer(prepared);
-            let outcome = timer.time(self.execute_untimed(prepared, parameters, series)).await;
+            let seen = snapshot.and_then(|snapshot| self.context.writes_seen_by(snapshot));
+            let outcome =
+                timer.time(self.execute_untimed(prepared, parameters, series, seen)).await;
             let explain = self.context.conflict_explainer();
             Ok(timer.follow(outcome.map_err(&explain)?.map_errors(explain)))
         })
@@ -148,10 +171,11 @@ impl Session {
         prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,
         series: Series,
+        portal_writes: Option<OwnWrites>,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
             let _busy = self.context.client().map(ClientSession::busy);
-            let result = self.execute_statement(prepared, parameters, series).await;
+            let result = self.execute_statement(prepared, parameters, series, portal_writes).await;
             self.release_transaction_locks().await;
             self.report_lost_snapshot(prepared, result)
         })
@@ -162,6 +186,7 @@ impl Session {
         prepared: &Prepared,
         parameters: Vec<ScalarValue>,
         series: Series,
+        portal_writes: Option<OwnWrites>,
     ) -> Result<Outcome, SqlError> {
         match prepared.statement().kind() {
             Kind::Empty => return Ok(Outcome::Empty),
@@ -182,6 +207,7 @@ impl Session {
             self.context.begin_catalog().await?;
         }
         self.context.begin_statement();
+        self.context.set_portal_writes(portal_writes);
         let types = prepared.parameters();
         if types.len() != parameters.len() {
             let message = format!(

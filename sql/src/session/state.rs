@@ -171,6 +171,6 @@ impl Executor for Session {
         prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
-        self.execute_untimed(prepared, parameters, Series::Part)
+        self.execute_untimed(prepared, parameters, Series::Part, None)
     }
 }

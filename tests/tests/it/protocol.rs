@@ -52,6 +52,8 @@ async fn messages_come_as_in_postgresql() {
     errors_arrive_before_sync(&mut raw).await;
     a_late_error_undoes_the_writes_before_it(&mut raw).await;
     a_portal_outlives_a_later_savepoint(&mut raw).await;
+    a_bound_query_does_not_see_later_writes(&mut raw).await;
+    a_portal_has_no_effect_before_it_is_executed(&mut raw).await;
     a_finished_portal_has_no_more_rows(&mut raw).await;
     portals_of_a_failed_transaction(&mut raw).await;
     names(&mut raw).await;
@@ -267,6 +269,83 @@ async fn a_portal_outlives_a_later_savepoint(raw: &mut Raw) {
         assert_eq!(kinds(&raw.until(b'Z').await), expected);
         raw.message(b'Q', &cstr(then)).await;
         raw.until(b'Z').await;
+    }
+}
+
+async fn query(raw: &mut Raw, sql: &str) -> Vec<String> {
+    raw.message(b'Q', &cstr(sql)).await;
+    let answers = raw.until(b'Z').await;
+    assert_eq!(codes(&answers), [""; 0], "{sql}");
+    values(&answers)
+}
+
+async fn bind_query(raw: &mut Raw, portal: &str, sql: &str) {
+    raw.message(b'P', &parse("", sql)).await;
+    raw.message(b'B', &bind(portal, "", &[])).await;
+}
+
+async fn fetch_all(raw: &mut Raw, portal: &str) -> Vec<String> {
+    raw.message(b'E', &execute(portal, 0)).await;
+    raw.message(b'S', b"").await;
+    let answers = raw.until(b'Z').await;
+    assert_eq!(codes(&answers), [""; 0], "{portal}");
+    values(&answers)
+}
+
+async fn a_bound_query_does_not_see_later_writes(raw: &mut Raw) {
+    let setup = "CREATE TABLE bound (k int PRIMARY KEY); INSERT INTO bound VALUES (1), (2); \
+        CREATE FUNCTION total() RETURNS bigint STABLE LANGUAGE sql AS 'SELECT sum(k) FROM bound'";
+    query(raw, setup).await;
+    for write in [
+        "INSERT INTO bound VALUES (4)",
+        "UPDATE bound SET k = k + 10",
+        "DO $$ BEGIN DELETE FROM bound; END $$",
+        "SAVEPOINT s; DELETE FROM bound; ROLLBACK TO s; DELETE FROM bound",
+    ] {
+        query(raw, "BEGIN; INSERT INTO bound VALUES (3)").await;
+        bind_query(raw, "scan", "SELECT k FROM bound ORDER BY k").await;
+        bind_query(raw, "point", "SELECT k FROM bound WHERE k = 2").await;
+        bind_query(raw, "stable", "SELECT total()").await;
+        query(raw, write).await;
+        assert_eq!(fetch_all(raw, "scan").await, ["1", "2", "3"], "{write}");
+        assert_eq!(fetch_all(raw, "point").await, ["2"], "{write}");
+        assert_eq!(fetch_all(raw, "stable").await, ["6"], "{write}");
+        query(raw, "ROLLBACK").await;
+    }
+    // Row locks, a copied table and a new index need the current rows.
+    for (sql, write) in [
+        ("SELECT k FROM bound WHERE k < 3 FOR UPDATE", "DELETE FROM bound WHERE k = 1"),
+        ("SELECT k FROM bound WHERE k = 2", "ALTER TABLE bound ALTER k TYPE numeric"),
+        ("SELECT k FROM bound WHERE k + 1 = 3", "CREATE INDEX ON bound ((k + 1))"),
+    ] {
+        query(raw, "BEGIN").await;
+        bind_query(raw, "current", &format!("SELECT k::text FROM ({sql}) q")).await;
+        query(raw, write).await;
+        assert_eq!(fetch_all(raw, "current").await, ["2"], "{write}");
+        query(raw, "ROLLBACK").await;
+    }
+    // The portal is bound before an implicit transaction begins.
+    bind_query(raw, "scan", "SELECT k FROM bound ORDER BY k").await;
+    bind_query(raw, "", "DELETE FROM bound").await;
+    raw.message(b'E', &execute("", 0)).await;
+    assert_eq!(fetch_all(raw, "scan").await, ["1", "2"]);
+    assert_eq!(query(raw, "SELECT count(*) FROM bound").await, ["0"]);
+}
+
+async fn a_portal_has_no_effect_before_it_is_executed(raw: &mut Raw) {
+    let setup = "CREATE TABLE effects (k serial PRIMARY KEY); CREATE FUNCTION add() RETURNS int \
+        LANGUAGE sql AS 'INSERT INTO effects DEFAULT VALUES RETURNING k'";
+    query(raw, setup).await;
+    for sql in [
+        "SELECT add()",
+        "SELECT nextval('effects_k_seq')",
+        "WITH w AS (INSERT INTO effects DEFAULT VALUES RETURNING k) SELECT k FROM w",
+    ] {
+        query(raw, "BEGIN").await;
+        bind_query(raw, "later", sql).await;
+        let first: i32 = query(raw, "SELECT add()").await[0].parse().expect("a number");
+        assert_eq!(fetch_all(raw, "later").await, [(first + 1).to_string()], "{sql}");
+        query(raw, "ROLLBACK").await;
     }
 }
 

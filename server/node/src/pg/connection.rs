@@ -8,7 +8,8 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_sql::arrow::array::RecordBatch;
 use meridian_sql::{
-    ColumnDescription, Outcome, Prepared, ScalarValue, Series, Session, SqlError, SqlState,
+    ColumnDescription, Outcome, PortalSnapshot, Prepared, ScalarValue, Series, Session, SqlError,
+    SqlState,
 };
 use meridian_truetime::EnvironmentExt;
 use pgwire::messages::PgWireBackendMessage as Backend;
@@ -202,7 +203,7 @@ where
         series: Series,
         last: bool,
     ) -> Result<(), Failure> {
-        let tag = match self.execute(prepared, Vec::new(), series).await? {
+        let tag = match self.execute(prepared, Vec::new(), series, None).await? {
             Outcome::Rows { columns, batches, tag, counted } => {
                 let binary = if self.session.is_binary(prepared) { columns.len() } else { 0 };
                 let formats = vec![Format::Binary; binary];
@@ -236,8 +237,9 @@ where
         prepared: &Prepared,
         parameters: Vec<ScalarValue>,
         series: Series,
+        snapshot: Option<PortalSnapshot>,
     ) -> Result<Outcome, Failure> {
-        let work = self.session.execute(prepared, parameters, series);
+        let work = self.session.execute_portal(prepared, parameters, series, snapshot);
         let outcome = self.wire.run(&self.cancel, work).await;
         self.report_notices();
         Ok(self.uninterrupted(outcome).await??)

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql::types::{SessionFormat, binary, text};
 use meridian_sql::{
-    Outcome, PgType, Prepared, ScalarValue, Series, SqlError, SqlState, TransactionStatus,
+    Outcome, PgType, PortalSnapshot, Prepared, ScalarValue, Series, SqlError, SqlState,
+    TransactionStatus,
 };
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::data::{NoData, ParameterDescription};
@@ -43,7 +44,7 @@ struct Portal {
 
 enum State {
     /// Not yet executed.
-    Bound(Vec<ScalarValue>),
+    Bound(Vec<ScalarValue>, Option<PortalSnapshot>),
     /// Executed, with rows that may not all be sent.
     Rows(Box<RowSource>),
     /// Executed; there is nothing more.
@@ -98,7 +99,7 @@ where
             // One that was bound in a failed transaction ends it, and can still do so.
             let is_spared = match portal.state {
                 State::Undefined => true,
-                State::Bound(_) => had_failed,
+                State::Bound(..) => had_failed,
                 State::Rows(_) | State::Done => false,
             };
             if !is_spared {
@@ -183,7 +184,8 @@ where
             parameters.inspect_err(|_| self.keep_undefined(&bind.portal, &statement))?;
         let columns = statement.columns().map_or(0, |columns| columns.len());
         let formats = Format::spread(&bind.result_formats, columns, "result")?;
-        let (state, savepoints) = (State::Bound(parameters), self.session.savepoint_count());
+        let state = State::Bound(parameters, self.session.portal_snapshot(&statement));
+        let savepoints = self.session.savepoint_count();
         self.portals.0.insert(bind.portal, Portal { statement, formats, savepoints, state });
         self.put(Backend::BindComplete(BindComplete::new()))
     }
@@ -266,12 +268,12 @@ where
             return Ok(None);
         }
         self.session.check_may_run(portal.statement.statement())?;
-        if let State::Bound(parameters) = &mut portal.state {
-            let parameters = std::mem::take(parameters);
+        if let State::Bound(parameters, snapshot) = &mut portal.state {
+            let (parameters, snapshot) = (std::mem::take(parameters), snapshot.take());
             portal.state = State::Done;
             let alone = sync_follows(&self.wire.input);
             let series = if alone { Series::Alone } else { Series::Part };
-            match self.execute(&portal.statement, parameters, series).await? {
+            match self.execute(&portal.statement, parameters, series, snapshot).await? {
                 Outcome::Rows { columns, batches, tag, counted } => {
                     let source = RowSource::new(columns, batches, tag, counted);
                     portal.state = State::Rows(Box::new(source));
@@ -297,7 +299,7 @@ where
                 self.put(Backend::PortalSuspended(PortalSuspended::new()))?;
                 Ok(None)
             }
-            State::Bound(_) | State::Done | State::Undefined => Err(SqlError::new(
+            State::Bound(..) | State::Done | State::Undefined => Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("portal \"{name}\" cannot be run"),
             )

@@ -22,7 +22,7 @@ const STATEMENTS: &[(&str, usize)] = &[
     ("SELECT k FROM m ORDER BY k", 0),
     ("SELECT $1::int + 1", 1),
     ("INSERT INTO m VALUES ($1)", 1),
-    ("INSERT INTO m VALUES ($1) RETURNING k", 1),
+    ("INSERT INTO m VALUES ($1) RETURNING published(k)", 1),
     ("DELETE FROM m WHERE k > 2", 0),
     ("SELECT 1 WHERE false", 0),
     ("BEGIN", 0),
@@ -39,6 +39,11 @@ const STATEMENTS: &[(&str, usize)] = &[
     ("SELECT missing FROM m", 0),
     ("SELECT 1; SELECT 2", 0),
 ];
+
+/// In PostgreSQL, later statements miss the rows of a write whose portal is suspended, because only a
+/// complete Execute advances the command counter. A statement in a volatile function advances it too.
+const PUBLISHED: &str = "CREATE OR REPLACE FUNCTION published(k int) RETURNS int LANGUAGE plpgsql \
+    AS 'BEGIN PERFORM 1; RETURN k; END'";
 
 const NAMES: &[&str] = &["", "", "a", "b"];
 
@@ -64,6 +69,7 @@ pub async fn play(servers: &Servers, mut chance: Chance) -> Ending {
     let (mut meridian, _) = Raw::session(servers.meridian.port).await;
     for session in [&mut postgres, &mut meridian] {
         ask(session, "CREATE TABLE IF NOT EXISTS m (k int PRIMARY KEY)").await;
+        ask(session, PUBLISHED).await;
         ask(session, "DELETE FROM m; INSERT INTO m VALUES (1), (2)").await;
     }
     let (mut log, mut count) = (Vec::new(), 0);
@@ -159,7 +165,7 @@ fn sequence(chance: &mut Chance) -> Vec<Message> {
         let (statement, portal) = (*chance.pick(NAMES), *chance.pick(NAMES));
         let (sql, parameters) = *chance.pick(STATEMENTS);
         let target = *chance.pick(&["S", "P"]);
-        match chance.below(12) {
+        match chance.below(13) {
             0..5 => {
                 messages.push(parse(statement, sql));
                 messages.push(bind(chance, portal, statement, parameters));
@@ -171,6 +177,16 @@ fn sequence(chance: &mut Chance) -> Vec<Message> {
             8 => messages.push(about(b'D', target, portal)),
             9 => messages.push(about(b'C', target, portal)),
             10 => messages.push((frame(b'Q', &cstr(sql)), format!("Query {sql:?}"))),
+            // Another statement runs between a portal's Bind and its Execute.
+            11 => {
+                let (first, first_parameters) = *chance.pick(&STATEMENTS[..5]);
+                messages.push(parse("", first));
+                messages.push(bind(chance, "early", "", first_parameters));
+                messages.push(parse("", sql));
+                messages.push(bind(chance, portal, "", parameters));
+                messages.push(execute(chance, portal));
+                messages.push(execute(chance, "early"));
+            }
             _ => {
                 let others = [(b'S', "Sync"), (b'H', "Flush"), (b'd', "Data"), (b'c', "Done")];
                 let (kind, name) = *chance.pick(&others);
