@@ -314,12 +314,13 @@ async fn a_bound_query_does_not_see_later_writes(raw: &mut Raw) {
     }
     // Row locks, a copied table and a new index need the current rows.
     for (sql, write) in [
-        ("SELECT k FROM bound WHERE k < 3 FOR UPDATE", "DELETE FROM bound WHERE k = 1"),
-        ("SELECT k FROM bound WHERE k = 2", "ALTER TABLE bound ALTER k TYPE numeric"),
+        ("SELECT k FROM bound FOR UPDATE", "DELETE FROM bound WHERE k = 1"),
+        ("SELECT k FROM (SELECT k FROM bound FOR UPDATE) q", "DELETE FROM bound WHERE k = 1"),
+        ("SELECT k::text FROM bound WHERE k = 2", "ALTER TABLE bound ALTER k TYPE numeric"),
         ("SELECT k FROM bound WHERE k + 1 = 3", "CREATE INDEX ON bound ((k + 1))"),
     ] {
         query(raw, "BEGIN").await;
-        bind_query(raw, "current", &format!("SELECT k::text FROM ({sql}) q")).await;
+        bind_query(raw, "current", sql).await;
         query(raw, write).await;
         assert_eq!(fetch_all(raw, "current").await, ["2"], "{write}");
         query(raw, "ROLLBACK").await;
