@@ -185,9 +185,13 @@ async fn copy_rows(
     };
     let conversions = converted.iter().map(bind).collect::<Result<Vec<_>, SqlError>>()?;
     while let Some(batch) = batches.try_next().await.map_err(|error| sql_error(&error))? {
+        // The transaction may have deleted all rows of a batch.
+        if batch.num_rows() == 0 {
+            continue;
+        }
         let mut columns: Vec<ArrayRef> =
             batch.columns().iter().take(to.columns.len()).cloned().collect();
-        for (position, conversion) in conversions.iter().filter(|_| batch.num_rows() > 0) {
+        for (position, conversion) in &conversions {
             let column = &to.columns[*position];
             let values = conversion.apply(context, txn, &batch).await.map_err(|error| error.sql)?;
             columns[*position] = assign_array(
