@@ -75,6 +75,18 @@ fn the_other_side_is_looked_up() {
 }
 
 #[test]
+fn keys_are_looked_up_below_an_aggregate_whose_input_repeats_their_name() {
+    with_bench(|mut b| async move {
+        shop(&mut b).await;
+        let query = "select * from (values (2), (5)) v (i) join (
+                       select a.i, sum(b.i) from item a left join item b on b.i = a.i + 1 group by a.i
+                     ) s using (i) order by i";
+        assert_eq!(b.ok(query).await, "[i|sum]\n2|3\n5|6");
+        assert_eq!(read(&mut b, query).await[0], "item: i = 2; i = 5");
+    });
+}
+
+#[test]
 fn several_columns_and_indexes_lead_there() {
     with_bench(|mut b| async move {
         shop(&mut b).await;

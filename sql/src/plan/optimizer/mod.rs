@@ -79,7 +79,6 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
 
 /// The rules for physical plans, in order.
 pub(super) fn physical_rules() -> Vec<PhysicalRule> {
-    use physical::filter_pushdown::FilterPushdown;
     use physical::output_requirements::OutputRequirements;
     let projections = || Optional(physical::projection_pushdown::ProjectionPushdown::new());
     vec![
@@ -90,7 +89,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
         Arc::new(build_side::BuildOnUnnest),
-        Arc::new(FilterPushdown::new()),
+        Arc::new(duplicate_names::PushDownConditions),
         Arc::new(ordering::KeepOrder(physical::ensure_requirements::EnsureRequirements::new())),
         Arc::new(physical::combine_partial_final_agg::CombinePartialFinalAggregate::new()),
         Arc::new(physical::update_aggr_exprs::OptimizeAggregateOrder::new()),
@@ -100,8 +99,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(projections()),
         Arc::new(physical::pushdown_sort::PushdownSort::new()),
         Arc::new(physical::ensure_coop::EnsureCooperative::new()),
-        Arc::new(duplicate_names::Homonyms),
-        Arc::new(FilterPushdown::new_post_optimization()),
+        Arc::new(duplicate_names::PushDownJoinKeys),
         Arc::new(dynamic_filters::OnlyInScans),
         Arc::new(physical::sanity_checker::SanityCheckPlan::new()),
         Arc::new(FirstByIndex),

@@ -45,6 +45,19 @@ const VOLATILE: &[&str] = &[
     "SELECT nextval('calls') WHERE EXISTS (SELECT nextval('calls') FROM #)",
 ];
 
+/// Queries with a column `k`. `#` is a join of `a` and `b`, which both have a column of that name, and
+/// `@` is one of the two. The planner calls the columns of a subquery in EXISTS `c0`, `c1` and so on.
+const COLLIDING: &[&str] = &[
+    "SELECT @.k, sum(a.k + b.k) FROM # GROUP BY @.k",
+    "SELECT @.k FROM # WHERE coalesce(a.k + b.k, 1) > 0",
+    "SELECT @.k FROM # WHERE coalesce(@.k, 0) > (SELECT min(k) FROM t0)",
+    "SELECT DISTINCT ON (@.k) @.k, a.k + b.k FROM # ORDER BY @.k, a.k, b.k",
+    "SELECT @.k, sum(a.k + b.k) OVER (PARTITION BY @.k) FROM #",
+    "SELECT @.k, a.k + b.k FROM # UNION ALL SELECT a.k + b.k, @.k FROM #",
+    "SELECT c1 AS k FROM (SELECT k + 20 AS c0, k AS c1 FROM t0) AS o \
+     WHERE EXISTS (SELECT FROM # WHERE a.k = o.c1 AND b.k <> o.c0)",
+];
+
 impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
@@ -66,6 +79,7 @@ impl Author<'_> {
             56 | 57 => self.pattern_match(),
             58.. => format!("SELECT {}", self.one_of(COMPOSITES, 0)),
             43..47 => self.lookup_join(),
+            16 => self.colliding_join(),
             17..20 => self.narrow_range(),
             40 | 41 => self.combined(),
             42 => format!("SELECT {}", self.one_of(ARRAYS, 0)),
@@ -124,6 +138,17 @@ impl Author<'_> {
             _ => self.anything(1),
         };
         format!("SELECT {list} FROM {from} WHERE {condition}")
+    }
+
+    /// A join of a few keys with a subquery in which several columns have the key's name.
+    fn colliding_join(&mut self) -> String {
+        let [a, b] = [(); 2].map(|()| &self.chance.pick(self.tables).name);
+        let join = self.chance.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]);
+        let inner = format!("{a} AS a {join} {b} AS b ON b.k = a.k + 1");
+        let side = *self.chance.pick(&["a", "b"]);
+        let query = self.chance.pick(COLLIDING).replace('#', &inner).replace('@', side);
+        let [low, high] = [0, 5].map(|from| from + self.chance.below(5));
+        format!("SELECT * FROM (VALUES ({low}), ({high})) AS v (k) JOIN ({query}) AS s USING (k)")
     }
 
     /// A sort, DISTINCT or aggregate of a few keys of one table, which has a row plan.
