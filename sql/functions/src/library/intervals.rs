@@ -67,9 +67,22 @@ pub(super) fn later(
     check_timestamp(sum).ok_or_else(failed)
 }
 
-fn shifted(call: &Call<'_>, at: usize, by: IntervalMonthDayNano) -> Outcome {
+/// The opposite of [`later`]. An infinite time is unchanged even if `by` cannot be negated.
+fn earlier(
+    micros: i64,
+    by: IntervalMonthDayNano,
+    zone: Option<&TimeZone>,
+) -> Result<i64, SqlError> {
+    if is_infinite(micros) { Ok(micros) } else { later(micros, negated(by)?, zone) }
+}
+
+/// [`later`] or [`earlier`].
+type Shift = fn(i64, IntervalMonthDayNano, Option<&TimeZone>) -> Result<i64, SqlError>;
+
+/// Shifts the timestamp in argument `at` by the interval in the other argument.
+fn shifted(call: &Call<'_>, at: usize, shift: Shift) -> Outcome {
     let zone = (call.pg_type(at) == PgType::Timestamptz).then_some(&call.format.time_zone);
-    later(call.int(at), by, zone).map(Value::Int)
+    shift(call.int(at), call.interval(1 - at), zone).map(Value::Int)
 }
 
 fn midnight(call: &Call<'_>, at: usize) -> Result<i64, SqlError> {
@@ -78,13 +91,13 @@ fn midnight(call: &Call<'_>, at: usize) -> Result<i64, SqlError> {
 }
 
 /// A date and an interval, which make a timestamp.
-fn shifted_date(call: &Call<'_>, at: usize, by: IntervalMonthDayNano) -> Outcome {
-    later(midnight(call, at)?, by, None).map(Value::Int)
+fn shifted_date(call: &Call<'_>, at: usize, shift: Shift) -> Outcome {
+    shift(midnight(call, at)?, call.interval(1 - at), None).map(Value::Int)
 }
 
-/// A time of day and an interval, around midnight if need be.
-fn shifted_time(call: &Call<'_>, at: usize, by: IntervalMonthDayNano) -> Outcome {
-    let by = interval::micros(by) % MICROS_PER_DAY;
+/// Adds `sign` times an interval to a time of day, wrapping at midnight. Months and days are ignored.
+fn shifted_time(call: &Call<'_>, at: usize, sign: i64) -> Outcome {
+    let by = sign * interval::micros(call.interval(1 - at));
     Ok((call.int(at) + by).rem_euclid(MICROS_PER_DAY).into())
 }
 
@@ -141,26 +154,25 @@ fn arithmetic() -> Vec<Functions> {
             later(midnight(c, date)?, interval::from_parts(0, 0, c.int(time))?, None)
                 .map(Value::Int)
         }),
-        of("+(date, interval) timestamp", |c| shifted_date(c, 0, c.interval(1))),
-        of("+(interval, date) timestamp", |c| shifted_date(c, 1, c.interval(0))),
-        of("-(date, interval) timestamp", |c| shifted_date(c, 0, negated(c.interval(1))?)),
-        of("+(timestamp, interval) timestamp", |c| shifted(c, 0, c.interval(1))),
-        of("+(interval, timestamp) timestamp", |c| shifted(c, 1, c.interval(0))),
-        of("-(timestamp, interval) timestamp", |c| shifted(c, 0, negated(c.interval(1))?)),
-        of("+(timestamptz, interval) timestamptz", |c| shifted(c, 0, c.interval(1))).stable(),
-        of("+(interval, timestamptz) timestamptz", |c| shifted(c, 1, c.interval(0))).stable(),
-        of("-(timestamptz, interval) timestamptz", |c| shifted(c, 0, negated(c.interval(1))?))
-            .stable(),
+        of("+(date, interval) timestamp", |c| shifted_date(c, 0, later)),
+        of("+(interval, date) timestamp", |c| shifted_date(c, 1, later)),
+        of("-(date, interval) timestamp", |c| shifted_date(c, 0, earlier)),
+        of("+(timestamp, interval) timestamp", |c| shifted(c, 0, later)),
+        of("+(interval, timestamp) timestamp", |c| shifted(c, 1, later)),
+        of("-(timestamp, interval) timestamp", |c| shifted(c, 0, earlier)),
+        of("+(timestamptz, interval) timestamptz", |c| shifted(c, 0, later)).stable(),
+        of("+(interval, timestamptz) timestamptz", |c| shifted(c, 1, later)).stable(),
+        of("-(timestamptz, interval) timestamptz", |c| shifted(c, 0, earlier)).stable(),
         of("-(timestamp, timestamp) interval; -(timestamptz, timestamptz) interval", between),
-        of("+(time, interval) time", |c| shifted_time(c, 0, c.interval(1))),
-        of("+(interval, time) time", |c| shifted_time(c, 1, c.interval(0))),
-        of("-(time, interval) time", |c| shifted_time(c, 0, negated(c.interval(1))?)),
+        of("+(time, interval) time", |c| shifted_time(c, 0, 1)),
+        of("+(interval, time) time", |c| shifted_time(c, 1, 1)),
+        of("-(time, interval) time", |c| shifted_time(c, 0, -1)),
         of("-(time, time) interval", |c| span(interval::from_parts(0, 0, c.int(0) - c.int(1)))),
         of("+(interval, interval) interval", |c| {
             span(arithmetic::sum(c.interval(0), c.interval(1)))
         }),
         of("-(interval, interval) interval", |c| {
-            span(arithmetic::sum(c.interval(0), negated(c.interval(1))?))
+            span(arithmetic::difference(c.interval(0), c.interval(1)))
         }),
         of("*(interval, float8) interval", |c| {
             let by = c.float(1);

@@ -25,6 +25,19 @@ pub fn sum(
     from_parts(months, days, micros(one) + micros(other))
 }
 
+/// The difference of two intervals, part by part.
+///
+/// # Errors
+/// On overflow.
+pub fn difference(
+    one: IntervalMonthDayNano,
+    other: IntervalMonthDayNano,
+) -> Result<IntervalMonthDayNano, SqlError> {
+    let months = narrow(i64::from(one.months) - i64::from(other.months))?;
+    let days = narrow(i64::from(one.days) - i64::from(other.days))?;
+    from_parts(months, days, micros(one) - micros(other))
+}
+
 /// The years, months, days and time from one local time to another.
 ///
 /// # Errors
