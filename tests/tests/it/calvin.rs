@@ -245,6 +245,33 @@ fn a_tablet_moves_between_partitions_while_it_is_written() {
 }
 
 #[test]
+fn a_transaction_on_a_restarted_node_reads_what_the_node_had_missed() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = start(&world, 1).await;
+        for (missed, read, expected) in [
+            ("INSERT INTO t VALUES (20, 1)", "SELECT v FROM t WHERE k = 20", "1"),
+            ("INSERT INTO t VALUES (21, 2)", "SELECT max(v) FROM t", "2"),
+            ("INSERT INTO t VALUES (22, 3)", "DELETE FROM t WHERE k = 22 RETURNING v", "3"),
+            (
+                "INSERT INTO t VALUES (23, 4)",
+                "INSERT INTO t VALUES (23, 0) ON CONFLICT (k) DO UPDATE SET v = t.v RETURNING v",
+                "4",
+            ),
+            ("DROP TABLE t; CREATE TABLE t AS SELECT 5 AS v", "SELECT sum(v) FROM t", "5"),
+        ] {
+            cluster.stop_node(3).await.expect("it runs");
+            ok(&mut session(&cluster, 1), missed).await;
+            cluster.start_node(3).await.expect("it starts");
+            let mut client = session(&cluster, 3);
+            ok(&mut client, "BEGIN").await;
+            assert_eq!(ok(&mut client, read).await, expected, "{read}");
+            ok(&mut client, "COMMIT").await;
+        }
+        cluster.shutdown().await;
+    });
+}
+
+#[test]
 fn a_query_that_reads_no_tablet_needs_no_sequencer() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let cluster = start(&world, 1).await;

@@ -20,6 +20,7 @@ use crate::api::{
 use crate::gateway::Node;
 use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
 use crate::gateway::transaction::Transaction;
+use crate::sync::lock;
 use crate::tablets::map::{DirectoryRow, system_tablet};
 
 pub(super) struct SnapshotReads(pub(super) Arc<Calvin>);
@@ -115,6 +116,10 @@ pub(super) struct Validation(pub(super) Arc<Calvin>);
 impl ConcurrencyControl for Validation {
     fn snapshot(&self) -> Option<Timestamp> {
         Some(self.0.visible())
+    }
+
+    fn is_catching_up(&self) -> bool {
+        lock(&self.0.confirmations.succeeded).is_none()
     }
 
     fn is_remote(&self, tablet: TabletId) -> bool {

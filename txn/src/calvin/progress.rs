@@ -106,7 +106,8 @@ impl Progress {
 
 /// When this node last confirmed that it is up to date. In a *confirmation*, the node asks every
 /// sequencer for its last committed input, and waits until it has executed those inputs. The node
-/// trusts its cached privileges only for a short time after a confirmation.
+/// trusts its cached privileges only for a short time after a confirmation, and gives transactions
+/// no snapshot before its first one.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// When the latest successful confirmation began.

@@ -57,6 +57,7 @@ async fn renew(node: &Node, txn: TxnId, mut ranges: watch::Receiver<Vec<KeyRange
 pub(super) async fn reserve(txn: &Transaction, range: &KeyRange) -> Result<()> {
     let (node, id) = (&txn.node, txn.id());
     let calvin = node.calvin();
+    txn.await_catch_up().await?;
     let mut announced = txn.announced.lock().await;
     if announced.iter().any(|known| known.contains_range(range)) {
         return Ok(());

@@ -142,6 +142,12 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
     /// `None` if transactions lock what they read.
     fn snapshot(&self) -> Option<Timestamp>;
 
+    /// Whether [`Self::snapshot`] may lack commits from before this node started. A successful
+    /// [`Reads::snapshot`] ends that state.
+    fn is_catching_up(&self) -> bool {
+        false
+    }
+
     /// Whether the tablet is in a Calvin partition other than this node's. Latency reports count
     /// the time spent reading such a tablet as [`Phases::remote`](crate::Phases).
     fn is_remote(&self, tablet: TabletId) -> bool;

@@ -61,6 +61,7 @@ impl ClusterTransaction {
         wait: Wait,
         attempt: impl Fn(Access) -> F,
     ) -> Result<(FragmentRead, T), ReadError> {
+        self.inner.await_catch_up().await?;
         let mut locking = self.inner.request_locks(tablet, mode, wait)?;
         locking.cover(ranges.iter().cloned());
         if self.inner.read_ranges().is_some() {

@@ -46,6 +46,7 @@ impl Transaction {
         mode: LockMode,
         wait: Wait,
     ) -> Result<Vec<Option<Row>>> {
+        self.await_catch_up().await?;
         self.limit_read_set().await?;
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
         let (own, read_set) = (self.own_writes(), self.read_ranges_in(mode));
@@ -169,6 +170,7 @@ async fn read_range(
     } else {
         txn.use_locks().await?;
     }
+    txn.await_catch_up().await?;
     let mut rows: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
     let mut rest = range.clone();
     let mut attempts = 0;

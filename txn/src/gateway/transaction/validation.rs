@@ -25,6 +25,18 @@ impl Transaction {
         Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
     }
 
+    /// Call this before each read. A Calvin node that has just started or joined may be far behind,
+    /// so a transaction waits until the node has caught up before it takes its snapshot.
+    ///
+    /// # Errors
+    /// When a sequencer is unavailable.
+    pub async fn await_catch_up(&self) -> Result<()> {
+        if self.concurrency().is_catching_up() && self.state().read.at.is_none() {
+            self.node.engine.reads.snapshot(&self.node, self.protocol).await?;
+        }
+        Ok(())
+    }
+
     /// Moves the snapshot forward to `at`. The caller must have validated the read set, and
     /// `checked` is the number of ranges that it validated. Does nothing if the read set has grown
     /// since, or if an open scan could still add ranges.
