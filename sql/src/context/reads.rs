@@ -14,6 +14,7 @@ use crate::error_mapping::QueryError;
 use crate::exec::recursion::RecursionExec;
 use crate::exec::scan::operator::{Batches, Part, Scan, Visits, read};
 use crate::exec::scan::provider::locate;
+use crate::exec::scan::sequences::SequenceScanExec;
 use crate::exec::scan::{Reads, Reserves, ScanContext, ScanExec};
 
 impl StatementContext {
@@ -102,6 +103,8 @@ pub(crate) struct Survey {
     read: Vec<TabletId>,
     /// Others are read too, or some again and again.
     repeats: bool,
+    /// It reads the position of a sequence, which must wait for the snapshot.
+    has_sequence: bool,
     /// The time from which on its indexes are complete.
     since: Timestamp,
 }
@@ -122,7 +125,8 @@ impl Survey {
             return Ok(ReadAt::Strong { min, began: protocol.present(context.tablets().now()) });
         }
         let began = context.snapshot_time().await?;
-        let is_lone = self.read.len() == 1 && protocol.has_leaders() && !self.repeats;
+        let is_lone =
+            self.read.len() == 1 && protocol.has_leaders() && !self.repeats && !self.has_sequence;
         Ok(if is_lone { ReadAt::Strong { min, began } } else { ReadAt::Exact(began.max(min)) })
     }
 
@@ -151,6 +155,7 @@ impl Survey {
             self.repeats |= !scan.joined_by().is_empty() || scan.probed_ranges() > Some(1);
         }
         self.repeats |= plan.is::<RecursionExec>();
+        self.has_sequence |= plan.is::<SequenceScanExec>();
         for child in plan.children() {
             self.look_at(child.as_ref());
         }

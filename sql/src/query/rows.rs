@@ -19,7 +19,8 @@ use crate::context::Execution;
 use crate::exec::call::CallExec;
 use crate::exec::memory;
 use crate::exec::scan::operator::Batches;
-use crate::exec::scan::{ScanContext, ScanExec};
+use crate::exec::scan::sequences::{SequenceScanExec, lock_rows_first};
+use crate::exec::scan::{Reads, ScanContext, ScanExec};
 use crate::plan::Scope;
 use crate::plan::calls::with_constants;
 use crate::plan::scalar::Evaluator;
@@ -42,20 +43,30 @@ pub(crate) fn start(
     scans: Option<Arc<ScanContext>>,
 ) -> Result<Batches> {
     let mut config = scope.session.config().clone().with_extension(Arc::clone(&execution.routines));
-    if let Some(scans) = scans {
-        config.set_extension(scans);
+    if let Some(scans) = &scans {
+        config.set_extension(Arc::clone(scans));
     }
     let (runtime, id) = (execution.runtime(), String::new());
     let physical = memory::meter_windows(physical, &runtime.memory_pool)?;
     // The plan holds its functions already.
     let (scalar, higher, aggregate, window) = Default::default();
     let task = TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime);
-    let batches = execute_stream(Arc::clone(&physical), Arc::new(task))?;
+    let (plan, task) = (Arc::clone(&physical), Arc::new(task));
+    let batches = match scans.filter(|it| matches!(it.reads(), Reads::Under(_))) {
+        Some(scans) if plan.any_node(|it| Ok(it.is::<SequenceScanExec>()))? => {
+            let started = async move {
+                lock_rows_first(plan.as_ref(), &scans).await?;
+                execute_stream(plan, task)
+            };
+            futures::stream::once(started).try_flatten().boxed()
+        }
+        _ => execute_stream(plan, task)?.boxed(),
+    };
     if !computes(physical.as_ref()) {
-        return Ok(batches.boxed());
+        return Ok(batches);
     }
     let has_calls = physical.any_node(|it| Ok(it.is::<CallExec>()))?;
-    Ok(compute_task::stream(execution.tablets().env(), batches.boxed(), has_calls))
+    Ok(compute_task::stream(execution.tablets().env(), batches, has_calls))
 }
 
 /// Whether a plan does more than pass rows on, and so may compute for long before its next batch.

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::Result;
+use datafusion::common::{Result, project_schema};
 use datafusion::datasource::TableType;
-use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_sql_catalog::SequenceInfo;
+use meridian_sql_catalog::{Position, SequenceInfo};
 use meridian_sql_types::PgType;
-use meridian_sql_types::error::external;
 use meridian_truetime_macros::async_impl;
 
+use crate::exec::scan::sequences::{Positions, SequenceScanExec};
 use crate::tablets::Tablets;
 use crate::tablets::sequences::Sequences;
 
@@ -26,20 +25,17 @@ pub(crate) fn relation(
     sequences: &Arc<Sequences>,
     tablets: &Arc<dyn Tablets>,
 ) -> Arc<dyn TableProvider> {
-    Arc::new(Relation {
-        sequence: Arc::clone(sequence),
-        generation,
+    let positions = Positions {
+        of: vec![(Arc::clone(sequence), generation)],
         sequences: Arc::clone(sequences),
         tablets: Arc::clone(tablets),
-    })
+    };
+    Arc::new(Relation { positions })
 }
 
 #[derive(Debug)]
 struct Relation {
-    sequence: Arc<SequenceInfo>,
-    generation: u64,
-    sequences: Arc<Sequences>,
-    tablets: Arc<dyn Tablets>,
+    positions: Positions,
 }
 
 #[async_impl]
@@ -59,18 +55,20 @@ impl TableProvider for Relation {
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let position = self
-            .sequences
-            .position(&*self.tablets, (&self.sequence, self.generation))
-            .await
-            .map_err(external)?;
-        let number = |value| Arc::new(Int64Array::from(vec![value])) as ArrayRef;
-        let columns = vec![
-            number(position.last),
-            number(0),
-            Arc::new(BooleanArray::from(vec![position.taken])),
-        ];
-        let batches = [vec![RecordBatch::try_new(self.schema(), columns)?]];
-        Ok(MemorySourceConfig::try_new_exec(&batches, self.schema(), projection.cloned())?)
+        let positions = self.positions.clone();
+        let (all, projection) = (self.schema(), projection.cloned());
+        let schema = project_schema(&all, projection.as_ref())?;
+        Ok(SequenceScanExec::plan(positions, schema, move |positions| {
+            let numbers = |of: fn(&Position) -> i64| {
+                Arc::new(positions.iter().map(of).collect::<Int64Array>()) as ArrayRef
+            };
+            let taken: BooleanArray = positions.iter().map(|it| Some(it.taken)).collect();
+            let columns = vec![numbers(|it| it.last), numbers(|_| 0), Arc::new(taken)];
+            let batch = RecordBatch::try_new(Arc::clone(&all), columns)?;
+            Ok(match &projection {
+                Some(columns) => batch.project(columns)?,
+                None => batch,
+            })
+        }))
     }
 }

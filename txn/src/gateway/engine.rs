@@ -71,6 +71,9 @@ pub(crate) trait Reads: Send + Sync {
         protocol.present(node.clock().now())
     }
 
+    /// The default suits an engine whose snapshots never lie in the future.
+    async fn await_past(&self, _at: Timestamp) {}
+
     /// A bound on the commits that were acknowledged before now, if a snapshot could lie below them.
     fn uncertain_up_to(&self) -> Option<Timestamp> {
         None

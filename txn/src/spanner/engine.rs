@@ -59,6 +59,10 @@ impl Reads for TabletReads {
         self.0.of(protocol).now()
     }
 
+    async fn await_past(&self, at: Timestamp) {
+        self.0.await_past(at).await;
+    }
+
     fn uncertain_up_to(&self) -> Option<Timestamp> {
         self.0.uncertain_up_to()
     }

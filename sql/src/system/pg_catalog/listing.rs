@@ -7,8 +7,9 @@ use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::compute::kernels::cmp::eq;
 use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
-use meridian_sql_catalog::SequenceInfo;
+use datafusion::physical_plan::ExecutionPlan;
 use meridian_sql_types::error::external;
 use meridian_sql_types::value;
 
@@ -16,6 +17,9 @@ use super::definition::Definition;
 use super::rows::Row;
 use super::state::{CatalogState, SessionInfo};
 use super::{information_schema, rows};
+use crate::exec::scan::sequences::{Positions, SequenceScanExec};
+
+const LAST_VALUE: &str = "last_value";
 
 /// The part of a system catalog that a query needs.
 pub(super) struct Listing {
@@ -50,26 +54,56 @@ impl Listing {
         Self { definition, conditions: conditions.collect(), projection: projection.cloned() }
     }
 
-    pub(super) async fn read(self, state: &CatalogState) -> Result<RecordBatch> {
+    pub(super) async fn plan(self, state: &CatalogState) -> Result<Arc<dyn ExecutionPlan>> {
         let definition = self.definition;
         let make = match definition.schema {
             "information_schema" => information_schema::of(definition.name),
             _ => rows::of(definition.name),
         };
-        let rows = match make {
-            Some(make) if definition.name == "pg_sequences" && self.needs("last_value") => {
-                let mut rows = make(state, definition);
-                for (row, sequence) in rows.iter_mut().zip(state.snapshot.sequences()) {
-                    // Each value is a request to the system tablet.
-                    if self.select(std::slice::from_ref(row))?.num_rows() > 0
-                        || self.has_condition("last_value")
-                    {
-                        definition
-                            .set(row, [("last_value", last_value(state, sequence).await?.into())]);
-                    }
-                }
-                rows
+        if let Some(make) = make.filter(|_| definition.name == "pg_sequences")
+            && self.needs(LAST_VALUE)
+        {
+            return self.with_last_values(state, make(state, definition));
+        }
+        in_memory(self.read(state, make).await?)
+    }
+
+    /// Adds to the rows of `pg_sequences` the last value that each has given, if the role may know it.
+    fn with_last_values(
+        self,
+        state: &CatalogState,
+        rows: Vec<Row>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let (Some(tablets), Some(numbers)) = (&state.tablets, &state.session.numbers.0) else {
+            return in_memory(self.select(&rows)?);
+        };
+        let (mut places, mut of) = (Vec::new(), Vec::new());
+        for (place, (row, sequence)) in rows.iter().zip(state.snapshot.sequences()).enumerate() {
+            // Each value is a request to the system tablet.
+            let is_wanted = self.has_condition(LAST_VALUE)
+                || self.select(std::slice::from_ref(row))?.num_rows() > 0;
+            if is_wanted
+                && state.authority.iter().all(|it| it.require_on_sequence(sequence, "Ur").is_ok())
+            {
+                places.push(place);
+                of.push((Arc::clone(sequence), state.snapshot.sequence_generation(sequence.id)));
             }
+        }
+        let (sequences, tablets) = (Arc::clone(&numbers.shared), Arc::clone(tablets));
+        let schema = self.select(&[])?.schema();
+        Ok(SequenceScanExec::plan(Positions { of, sequences, tablets }, schema, move |positions| {
+            let mut rows = rows.clone();
+            for (place, position) in places.iter().zip(positions) {
+                let value = position.taken.then_some(position.last);
+                self.definition.set(&mut rows[*place], [(LAST_VALUE, value.into())]);
+            }
+            self.select(&rows)
+        }))
+    }
+
+    async fn read(self, state: &CatalogState, make: Option<rows::Rows>) -> Result<RecordBatch> {
+        let definition = self.definition;
+        let rows = match make {
             Some(make)
                 if !matches!(
                     definition.name,
@@ -142,16 +176,7 @@ impl Listing {
     }
 }
 
-/// The last value that a sequence has given, if the role may know it.
-async fn last_value(state: &CatalogState, sequence: &SequenceInfo) -> Result<Option<i64>> {
-    let is_allowed =
-        state.authority.iter().all(|it| it.require_on_sequence(sequence, "Ur").is_ok());
-    let (Some(tablets), Some(numbers), true) =
-        (&state.tablets, &state.session.numbers.0, is_allowed)
-    else {
-        return Ok(None);
-    };
-    let sequence = (sequence, state.snapshot.sequence_generation(sequence.id));
-    let position = numbers.shared.position(tablets.as_ref(), sequence).await.map_err(external)?;
-    Ok(position.taken.then_some(position.last))
+fn in_memory(batch: RecordBatch) -> Result<Arc<dyn ExecutionPlan>> {
+    let schema = batch.schema();
+    Ok(MemorySourceConfig::try_new_exec(&[vec![batch]], schema, None)?)
 }

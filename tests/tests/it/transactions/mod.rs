@@ -4,6 +4,7 @@ mod interleavings;
 mod locks;
 mod reading;
 mod reports;
+mod sequences;
 mod spilling;
 mod stale_catalog;
 mod statistics;

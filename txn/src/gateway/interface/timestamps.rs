@@ -32,6 +32,11 @@ impl Node {
         self.engine.reads.now(self, self.protocol_in_force(protocol))
     }
 
+    /// Waits until every commit that begins afterwards gets a timestamp above `at`, on any tablet.
+    pub async fn await_past(&self, at: Timestamp) {
+        self.engine.reads.await_past(at).await;
+    }
+
     /// What each request and answer of a transaction must carry to the other node's [`Self::observe`].
     #[must_use]
     pub fn stamp(&self) -> ClockStamp {

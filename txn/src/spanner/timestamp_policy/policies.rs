@@ -44,6 +44,13 @@ impl Policies {
         self.other.lead().map(|lead| self.commit_wait.now().plus(lead))
     }
 
+    /// Waits until no node can choose a timestamp at or below `at`. Without commit wait, a timestamp
+    /// can lie ε behind the true time.
+    pub(crate) async fn await_past(&self, at: Timestamp) {
+        let lag = self.other.lead().unwrap_or_else(|| self.commit_wait.clock.now().epsilon());
+        self.commit_wait.wait(at.plus(lag)).await;
+    }
+
     /// Waits until no node can miss a change of the catalog. Catalog leases end by TrueTime, and a
     /// snapshot does not check whether its catalog is uncertain.
     pub(crate) async fn await_catalog_change(&self, at: Timestamp) {
