@@ -272,6 +272,26 @@ fn a_transaction_on_a_restarted_node_reads_what_the_node_had_missed() {
 }
 
 #[test]
+fn an_error_does_not_give_a_transaction_the_snapshot_of_a_restarted_node() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = start(&world, 1).await;
+        for (key, failing) in
+            [(20, "DO $$ BEGIN RAISE 'no'; END $$"), (21, "INSERT INTO t VALUES (99, NULL)")]
+        {
+            cluster.stop_node(3).await.expect("it runs");
+            ok(&mut session(&cluster, 1), &format!("INSERT INTO t VALUES ({key}, 1)")).await;
+            cluster.start_node(3).await.expect("it starts");
+            let mut client = session(&cluster, 3);
+            ok(&mut client, "BEGIN; SAVEPOINT s").await;
+            client.execute(failing).await.expect_err(failing);
+            ok(&mut client, "ROLLBACK TO s").await;
+            assert_eq!(ok(&mut client, "SELECT max(k) FROM t").await, key.to_string(), "{failing}");
+        }
+        cluster.shutdown().await;
+    });
+}
+
+#[test]
 fn a_query_that_reads_no_tablet_needs_no_sequencer() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let cluster = start(&world, 1).await;

@@ -31,11 +31,13 @@ pub(super) fn read_set(txn: &Transaction) -> Change {
 pub(super) async fn check_snapshot(txn: &Transaction) -> Result<()> {
     // In a re-execution, the executor runs a stored procedure call again at its position in the
     // global order. Reads at that position cannot be stale, so they need no check.
-    let is_reexecution = txn.state().read.is_reexecution;
-    if is_reexecution || snapshots::is_unchanged(&txn.node, &read_set(txn)).await? {
+    if txn.state().read.is_reexecution {
         return Ok(());
     }
-    Err(TxnError::Conflict)
+    // `read_set` chooses the snapshot of a transaction that has not read yet.
+    txn.await_catch_up().await?;
+    let is_unchanged = snapshots::is_unchanged(&txn.node, &read_set(txn)).await?;
+    is_unchanged.then_some(()).ok_or(TxnError::Conflict)
 }
 
 /// Submits the transaction to the sequencer. If it is refused because its catalog version is
