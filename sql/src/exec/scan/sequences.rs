@@ -25,7 +25,7 @@ use meridian_sql_catalog::{Position, SequenceInfo};
 use meridian_sql_types::error::external;
 
 use super::{ScanContext, ScanExec};
-use crate::error_mapping::txn_cause;
+use crate::error_mapping::sql_error;
 use crate::exec::single_partition;
 use crate::tablets::Tablets;
 use crate::tablets::sequences::Sequences;
@@ -74,7 +74,7 @@ impl SequenceScanExec {
 }
 
 /// Runs the table scans of a plan and discards their rows, so that they have taken their locks.
-/// A scan whose keys come from a join or a subquery is left out, because it would lock the whole table.
+/// A scan whose keys are narrowed by a join or a subquery is left out, because it would lock the whole table.
 pub(crate) async fn lock_rows_first(
     plan: &dyn ExecutionPlan,
     statement: &Arc<ScanContext>,
@@ -82,15 +82,15 @@ pub(crate) async fn lock_rows_first(
     let mut nodes = vec![plan];
     while let Some(node) = nodes.pop() {
         nodes.extend(node.children().into_iter().map(AsRef::as_ref));
-        let Some(scan) = node.downcast_ref::<ScanExec>().filter(|it| it.joined_by().is_empty())
-        else {
+        let Some(scan) = node.downcast_ref::<ScanExec>() else { continue };
+        if scan.joined_by().iter().any(|column| scan.has_key_on(column)) {
             continue;
-        };
+        }
         let rows = scan.cooperatively(scan.batches(Arc::clone(statement))?);
         match rows.try_for_each(|_| futures::future::ok(())).await {
-            Err(error) if txn_cause(&error).is_some() => return Err(error),
-            // The query may never reach a row for which a filter fails.
-            _ => {}
+            // The query may never reach a row for which a filter raises a data exception.
+            Err(error) if sql_error(&error).sqlstate.code().starts_with("22") => {}
+            result => result?,
         }
     }
     Ok(())

@@ -68,7 +68,7 @@ impl Listing {
         in_memory(self.read(state, make).await?)
     }
 
-    /// Adds to the rows of `pg_sequences` the last value that each has given, if the role may know it.
+    /// Adds each sequence's last value to the rows of `pg_sequences`, if the role may know it.
     fn with_last_values(
         self,
         state: &CatalogState,

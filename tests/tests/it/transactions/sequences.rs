@@ -147,3 +147,21 @@ fn a_lookup_by_the_position_of_a_sequence_locks_no_other_row() {
         assert_eq!(ok(&mut writer, "UPDATE t SET v = 8 WHERE k = 1").await.tag, "UPDATE 1");
     });
 }
+
+#[test]
+fn rows_that_are_compared_with_a_position_are_locked_before_it_is_read() {
+    run(1, |cluster, env| async move {
+        let (mut reader, mut writer) = (session(&cluster, 1), session(&cluster, 2));
+        let setup = "CREATE SEQUENCE q; CREATE TABLE t (k int PRIMARY KEY, v bigint); \
+                     INSERT INTO t SELECT 1, nextval('q')";
+        ok(&mut writer, setup).await;
+        ok(&mut writer, "BEGIN; SELECT FROM t FOR UPDATE").await;
+        ok(&mut reader, "BEGIN").await;
+        let write = async {
+            env.sleep(Duration::from_millis(500)).await;
+            ok(&mut writer, "UPDATE t SET v = setval('q', 100); COMMIT").await;
+        };
+        let above = "SELECT k FROM t WHERE v > (SELECT last_value FROM q) FOR UPDATE";
+        assert_eq!(futures::join!(ok(&mut reader, above), write).0.tag, "SELECT 0");
+    });
+}
