@@ -196,11 +196,20 @@ impl Simulation {
                 let region = &self.regions[usize::try_from(region).unwrap_or_default()];
                 format!("place('{table}', leader_region => '{region}')")
             }
+            (Change::Voters(voters), _) if self.would_need_lost_node(voters) => return None,
             (Change::Voters(voters), Some((table, _))) => {
                 format!("place('{table}', voters => {voters})")
             }
             (Change::SplitAndMerge, _) | (_, None) => return None,
         })
+    }
+
+    /// A lost node is a member until it is decommissioned. A placement that needs it would be accepted,
+    /// and would then prevent its removal.
+    fn would_need_lost_node(&self, voters: u64) -> bool {
+        let members = self.cluster.numbers().into_iter().filter(|it| !self.cluster.is_removed(*it));
+        let (lost, others): (Vec<u64>, Vec<u64>) = members.partition(|it| self.is_lost(*it));
+        !lost.is_empty() && (others.len() as u64) < voters
     }
 
     /// Asks for it; the first answer.
