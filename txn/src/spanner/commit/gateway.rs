@@ -56,8 +56,7 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         for tablet in reads.keys() {
             writes.entry(*tablet).or_default();
         }
-        if !(writes.is_empty() && txn.held.requested().is_empty() && txn.state().leased.is_empty())
-        {
+        if !writes.is_empty() || has_read(txn) {
             txn.commit_after(policies.of(txn.protocol).synchronize(&txn.node).await?);
         }
         let (max_timestamp, pin) = secure_leases(txn, &mut writes).await?;
@@ -101,6 +100,14 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         }
         outcome => outcome,
     }
+}
+
+/// Whether a transaction has read under locks or leases. Catalog lookups count, because they are
+/// validated at its timestamp too.
+fn has_read(txn: &Transaction) -> bool {
+    !txn.held.requested().is_empty()
+        || txn.catalog_dependency().is_some()
+        || !txn.state().leased.is_empty()
 }
 
 fn changes_catalog(txn: &Transaction) -> bool {
