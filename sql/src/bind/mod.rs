@@ -155,20 +155,28 @@ pub(crate) struct ViewCheck {
     pub(crate) views: Vec<String>,
 }
 
+impl BoundWrite {
+    /// Whether it looks up keys without locks below SERIALIZABLE. DO NOTHING does so for all conflicts.
+    /// DO UPDATE and foreign keys do so for index entries, in order to lock their rows first.
+    fn looks_up_in_snapshot(&self) -> bool {
+        let Action::Insert(insertion) = &self.action else { return false };
+        let looks_up = |clause: &OnConflict| {
+            clause.update.is_none() || clause.arbiters.iter().any(|it| *it != Arbiter::PrimaryKey)
+        };
+        insertion.on_conflict.as_ref().is_some_and(looks_up)
+            || self.table.references.iter().any(|it| it.relation.index.is_some())
+    }
+}
+
 impl Bound {
     pub(crate) fn main(&self) -> &BoundKind {
         &self.parts[self.main].kind
     }
 
-    /// Whether it scans a table, looks for conflicts without locks, or calls a function that might.
+    /// Whether it scans a table, looks up keys in its snapshot, or calls a function that might.
     pub(crate) fn may_read(&self) -> bool {
-        let skips_conflicts = |part: &Part| {
-            let BoundKind::Write(write) = &part.kind else { return false };
-            let Action::Insert(insertion) = &write.action else { return false };
-            insertion.on_conflict.as_ref().is_some_and(|it| it.update.is_none())
-        };
         self.effects.scans > 0
-            || self.parts.iter().any(skips_conflicts)
+            || self.writes().any(BoundWrite::looks_up_in_snapshot)
             || self.writes().any(|it| it.triggers().next().is_some())
             || self.effects.routines.iter().any(|it| it.is_function())
     }
