@@ -52,7 +52,12 @@ impl StatementContext {
         self.check_definitions_at_snapshot()?;
         // Otherwise a commit follows, which has the last word.
         let is_final = self.block_txn().is_none();
-        self.confirm(self.statement_timestamp(), is_final).await?;
+        let at = self.statement_timestamp();
+        self.confirm(at, is_final).await?;
+        if at.is_none() {
+            // No snapshot has recorded that the session has seen this catalog.
+            self.high_water.raise(self.base_catalog().committed());
+        }
         self.view.state().confirmed = position;
         Ok(())
     }

@@ -5,6 +5,7 @@ mod locks;
 mod reading;
 mod reports;
 mod sequences;
+mod slow_clocks;
 mod spilling;
 mod stale_catalog;
 mod statistics;
