@@ -163,3 +163,31 @@ fn an_insert_locks_the_row_of_an_index_entry_that_was_just_committed() {
         });
     }
 }
+
+#[test]
+fn an_upsert_locks_a_row_that_was_just_committed_before_its_index_entry() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = start_skewed(world, Protocol::Oracle, Isolation::Postgres, (2, 3)).await;
+        let (mut holder, mut slow) = (session(&cluster, 2), session(&cluster, 3));
+        ok(&mut holder, "CREATE TABLE t (k int PRIMARY KEY, u int UNIQUE, v int)").await;
+        let env = cluster.env(1).expect("it runs");
+        for n in 1..=3 {
+            ok(&mut slow, "BEGIN").await;
+            ok(&mut holder, &format!("INSERT INTO t VALUES ({n}, {n})")).await;
+            ok(&mut holder, "BEGIN").await;
+            ok(&mut holder, &format!("SELECT FROM t WHERE k = {n} FOR UPDATE")).await;
+            let upsert = format!(
+                "INSERT INTO t VALUES (-{n}, {n}) ON CONFLICT (u) DO UPDATE SET v = 1 RETURNING -k"
+            );
+            // The DELETE would deadlock with an upsert that holds the entry and waits for the row.
+            let delete = async {
+                env.sleep(EPSILON).await;
+                ok(&mut holder, &format!("DELETE FROM t WHERE k = {n}")).await;
+                ok(&mut holder, "COMMIT").await;
+            };
+            assert_eq!(futures::join!(number(&mut slow, &upsert), delete).0, n);
+            ok(&mut slow, "COMMIT").await;
+        }
+        cluster.shutdown().await;
+    });
+}
