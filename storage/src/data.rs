@@ -45,11 +45,11 @@ mod merge;
 mod rowkey;
 mod scan;
 mod scratch;
+mod small_key;
 mod spool;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Bound;
 use std::sync::{Arc, Mutex, Weak};
 
 use meridian_truetime::events::StorageFile;
@@ -60,8 +60,8 @@ pub use self::batch::WriteBatch;
 use self::deleted::{DeletedSpans, Span};
 use self::estimate::Sizes;
 use self::file::{DataFile, Layers};
-use self::merge::{Entries, Entry};
-use self::rowkey::{RowKey, encode, split};
+use self::merge::Entry;
+use self::rowkey::{RowKey, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
 pub use self::scratch::Scratch;
 use self::scratch::ScratchSpace;
@@ -337,9 +337,7 @@ impl DataSnapshot {
 
     /// The newest version of a key at or below `at`.
     fn find(&self, key: &[u8], at: Timestamp) -> Result<Option<Entry>, StorageError> {
-        let oldest = encode(key, Timestamp::MIN);
-        let versions = (Bound::Included(encode(key, at)), Bound::Included(oldest));
-        reading(|| Entries::new(self, &versions, Direction::Forward)?.next())
+        reading(|| merge::find(&self.inner.layers, key, at))
     }
 
     /// The timestamp of a key's newest version, tombstones included.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use meridian_truetime::Timestamp;
 use redb::WriteTransaction;
 
+use super::deleted::DeletedSpans;
 use super::estimate::{Sizes, weight};
 use super::insertion::{Rows, insert_all};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
@@ -174,12 +175,13 @@ impl WriteBatch {
     }
 
     /// Applies a batch that [removes no range](Self::removes_range).
-    pub(super) fn add_to(&self, memtable: &mut Memtable) {
+    pub(super) fn add_to(&self, memtable: &mut Memtable, deleted: &mut DeletedSpans) {
         for change in &self.changes {
             match change {
                 Change::Put(version) => {
                     let (position, value) = version.read(&self.buffer);
                     memtable.put_row(position, value);
+                    deleted.remove_key(split(position).0);
                 }
                 Change::PutRecord { name, value } => memtable.put_record(name, Some(value)),
                 Change::DeleteRecord { name } => memtable.put_record(name, None),

@@ -16,7 +16,7 @@ use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase};
 use super::batch::WriteBatch;
 use super::deleted::{DeletedSpans, Span};
 use super::memtable::{Memtable, Position};
-use super::rowkey::{RowKey, encode};
+use super::rowkey::RowKey;
 use super::{DATA_FILE, RECORDS, ROWS, failed};
 use crate::database::{OpenFile, catching_panics};
 use crate::error::StorageError;
@@ -38,6 +38,8 @@ type Batches<'b> = &'b mut dyn Iterator<Item = WriteBatch>;
 /// Everything that a read looks at.
 #[derive(Clone, Debug)]
 pub(super) struct Layers {
+    /// Changes that only one snapshot sees. In `active` they would copy a path of a large tree.
+    overlay: Memtable,
     active: Memtable,
     frozen: Memtable,
     pub(super) stored: Arc<Stored>,
@@ -48,19 +50,13 @@ impl Layers {
     /// These layers with a batch on top that [removes no range](WriteBatch::removes_range).
     pub(super) fn with(&self, batch: &WriteBatch) -> Self {
         let mut layers = self.clone();
-        layers.add(batch);
+        batch.add_to(&mut layers.overlay, &mut layers.deleted);
         layers
-    }
-
-    fn add(&mut self, batch: &WriteBatch) {
-        batch.add_to(&mut self.active);
-        batch.versions().for_each(|(key, _)| self.deleted.remove_key(key));
     }
 
     /// Records a span that a scan has found in earlier layers, unless it may have been written since.
     pub(super) fn add_deleted(&mut self, span: Span, scanned: &Self) {
-        let [start, end] =
-            [&span.start, &span.end].map(|key| Position(encode(key, Timestamp::MAX).into()));
+        let [start, end] = [&span.start, &span.end].map(|key| Position::of(key, Timestamp::MAX));
         let is_unchanged = Arc::ptr_eq(&self.stored, &scanned.stored)
             && self.memtables().flat_map(|it| it.rows.range::<_, Position>(&start..&end)).all(
                 |(position, value)| {
@@ -74,7 +70,9 @@ impl Layers {
 
     /// The memtables that hold anything, the newest first.
     pub(super) fn memtables(&self) -> impl Iterator<Item = &Memtable> {
-        [&self.active, &self.frozen].into_iter().filter(|memtable| !memtable.is_empty())
+        [&self.overlay, &self.active, &self.frozen]
+            .into_iter()
+            .filter(|memtable| !memtable.is_empty())
     }
 }
 
@@ -119,8 +117,8 @@ impl DataFile {
     pub(super) fn new(OpenFile { database, pages }: OpenFile) -> Result<Self, StorageError> {
         let stored = catching_panics(DATA_FILE, || Stored::open(&database).map_err(failed));
         let stored = stored.map_err(|error| pages.health().failure().unwrap_or(error))?;
-        let (active, frozen, deleted, volatile, stopped) = Default::default();
-        let layers = Arc::new(Mutex::new(Layers { active, frozen, stored, deleted }));
+        let (overlay, active, frozen, deleted, volatile, stopped) = Default::default();
+        let layers = Arc::new(Mutex::new(Layers { overlay, active, frozen, stored, deleted }));
         Ok(Self { layers, database, pages, volatile, stopped })
     }
 
@@ -142,10 +140,10 @@ impl DataFile {
     pub(super) fn commit(&self, batch: WriteBatch) -> Result<bool, StorageError> {
         let bytes = batch.bytes();
         if bytes < LARGE_BATCH && !batch.removes_range() {
-            let mut layers = lock(&self.layers);
+            let layers = &mut *lock(&self.layers);
             let before = layers.active.bytes();
             if before < MAX_MEMTABLE {
-                layers.add(&batch);
+                batch.add_to(&mut layers.active, &mut layers.deleted);
                 return Ok(before < FLUSH_MEMTABLE && layers.active.bytes() >= FLUSH_MEMTABLE);
             }
         }

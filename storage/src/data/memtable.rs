@@ -7,10 +7,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use meridian_truetime::Timestamp;
 use redb::{Key, WriteTransaction};
 
 use super::insertion::insert_all;
-use super::rowkey::RowKey;
+use super::rowkey::{RowKey, encode};
+use super::small_key::SmallKey;
 use super::{RECORDS, ROWS};
 use crate::compaction::count_removed;
 
@@ -22,7 +24,13 @@ pub(super) type Value = Option<Arc<[u8]>>;
 
 /// A version's key, in the order of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Position(pub(super) Arc<[u8]>);
+pub(super) struct Position(pub(super) SmallKey);
+
+impl Position {
+    pub(super) fn of(key: &[u8], ts: Timestamp) -> Self {
+        Self(encode(key, ts).as_slice().into())
+    }
+}
 
 impl Ord for Position {
     fn cmp(&self, other: &Self) -> Ordering {
@@ -39,7 +47,7 @@ impl PartialOrd for Position {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memtable {
     pub(super) rows: OrdMap<Position, Value>,
-    records: OrdMap<Arc<[u8]>, Value>,
+    records: OrdMap<SmallKey, Value>,
     bytes: usize,
 }
 
@@ -77,10 +85,10 @@ impl Memtable {
     pub(super) fn records<'m>(
         &'m self,
         prefix: &'m [u8],
-    ) -> impl Iterator<Item = (Arc<[u8]>, Value)> + 'm {
+    ) -> impl Iterator<Item = (SmallKey, Value)> + 'm {
         let from = self.records.range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded));
         let within = from.take_while(move |(name, _)| name.starts_with(prefix));
-        within.map(|(name, value)| (Arc::clone(name), value.clone()))
+        within.map(|(name, value)| (name.clone(), value.clone()))
     }
 
     pub(super) fn write_to(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {

@@ -4,10 +4,12 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use imbl::OrdMap;
+use meridian_truetime::Timestamp;
 use redb::{AccessGuard, Key, Range};
 
+use super::file::Layers;
 use super::memtable::{Position, Value};
-use super::rowkey::RowKey;
+use super::rowkey::{RowKey, split};
 use super::scan::{Bounds, Direction};
 use super::{DataSnapshot, failed};
 use crate::error::StorageError;
@@ -43,6 +45,30 @@ impl Entry {
             Self::Recent(_, value) => value.as_deref(),
         }
     }
+}
+
+/// The newest version of a key at or below `at`.
+pub(super) fn find(
+    layers: &Layers,
+    key: &[u8],
+    at: Timestamp,
+) -> Result<Option<Entry>, StorageError> {
+    #[cfg(test)]
+    STEPS.set(STEPS.get() + 1);
+    let first = Position::of(key, at);
+    // Of equal positions, this is the first, and so the newest.
+    let recent = layers.memtables().filter_map(|it| it.rows.get_next(&first)).min_by_key(|it| it.0);
+    let mut following = layers.stored.rows.range::<&[u8]>(&*first.0..).map_err(failed)?;
+    let stored = following.next().transpose().map_err(failed)?;
+    let stored = stored.filter(|(position, _)| split(position.value()).0 == key);
+    let recent = recent.filter(|(position, _)| {
+        split(&position.0).0 == key
+            && stored.as_ref().is_none_or(|it| RowKey::compare(&position.0, it.0.value()).is_le())
+    });
+    Ok(match recent {
+        Some((position, value)) => Some(Entry::Recent(position.clone(), value.clone())),
+        None => stored.map(|(position, value)| Entry::Stored(position, value)),
+    })
 }
 
 /// The versions between two bounds, in one direction.

@@ -2,7 +2,6 @@
 
 use std::iter::Peekable;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use meridian_truetime::Timestamp;
 use redb::OwnedRange;
@@ -12,6 +11,7 @@ use super::file::Layers;
 use super::memtable::Value;
 use super::merge::{Entries, Entry};
 use super::rowkey::{encode, split};
+use super::small_key::SmallKey;
 use super::{DataSnapshot, Row, failed};
 use crate::error::StorageError;
 use crate::pages::reading;
@@ -362,7 +362,7 @@ struct MergedRecords {
     /// The next record of the file, if it was read already.
     peeked: Option<Record>,
     /// The memtables' changes, by name.
-    recent: Peekable<std::vec::IntoIter<(Arc<[u8]>, Value)>>,
+    recent: Peekable<std::vec::IntoIter<(SmallKey, Value)>>,
 }
 
 type Record = (Vec<u8>, Vec<u8>);
