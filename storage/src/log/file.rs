@@ -51,7 +51,7 @@ pub(crate) fn create_tables(
     let transaction = database.begin_write()?;
     let mut tables = Tables::open(&transaction)?;
     for (group, meta, value) in metadata {
-        tables.apply(group.get(), &Change::PutMeta(*meta, value.clone()))?;
+        tables.meta.insert((group.get(), *meta as u8), &value[..])?;
     }
     drop(tables);
     count_removed(&transaction, 0)?;
@@ -121,8 +121,15 @@ impl LogFile {
             transaction.set_two_phase_commit(two_syncs);
             transaction.open_table(EPOCH)?.insert((), epoch)?;
             let mut tables = Tables::open(&transaction)?;
+            let mut by_group: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (group, change) in changes {
-                tables.apply(group.get(), change)?;
+                by_group.entry(group.get()).or_default().push(change);
+            }
+            for (group, changes) in by_group {
+                let are_appends = |a: &&Change, b: &&Change| {
+                    matches!((a, b), (Change::Append(..), Change::Append(..)))
+                };
+                changes.chunk_by(are_appends).try_for_each(|run| tables.apply(group, run))?;
             }
             if tables.removed > 0 {
                 count_removed(&transaction, tables.removed)?;
@@ -152,16 +159,10 @@ impl<'a> Tables<'a> {
         })
     }
 
-    fn apply(&mut self, group: u64, change: &Change) -> Result<(), redb::Error> {
-        match change {
-            Change::Append(entries, with) => {
-                for (index, entry) in entries {
-                    self.entries.insert((group, *index), &entry[..])?;
-                }
-                if let Some((meta, value)) = with {
-                    self.meta.insert((group, *meta as u8), &value[..])?;
-                }
-            }
+    /// Applies consecutive appends, or one other change.
+    fn apply(&mut self, group: u64, run: &[&Change]) -> Result<(), redb::Error> {
+        match run[0] {
+            Change::Append(..) => self.append(group, run)?,
             Change::Truncate(keep_through) => {
                 let start = match keep_through {
                     Some(index) => Bound::Excluded((group, *index)),
@@ -190,6 +191,24 @@ impl<'a> Tables<'a> {
                 self.meta.retain_in(all, |(_, meta), _| is_kept(meta))?;
                 self.purged.remove(group)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Adds entries at the end of a log with one descent of the tree, and stores only their last metadata.
+    fn append(&mut self, group: u64, appends: &[&Change]) -> Result<(), redb::Error> {
+        let mut end = self.entries.upper_bound_mut(Bound::Included((group, u64::MAX)))?;
+        let mut metadata = BTreeMap::new();
+        for append in appends {
+            let Change::Append(entries, with) = append else { continue };
+            for (index, entry) in entries {
+                end.insert_before((group, *index), &entry[..])?;
+            }
+            metadata.extend(with.iter().map(|(meta, value)| (*meta, value)));
+        }
+        end.close()?;
+        for (meta, value) in metadata {
+            self.meta.insert((group, meta as u8), &value[..])?;
         }
         Ok(())
     }
