@@ -9,9 +9,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use futures::StreamExt;
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::{BoxFuture, Either, select};
+use futures::{FutureExt, StreamExt};
 use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{SqlError, SqlState};
@@ -135,9 +135,17 @@ impl StatementContext {
                 Either::Right((Some(pending), _)) => pending,
                 Either::Right((None, work)) => return work.await,
             };
+            let precedes_write = matches!(request, Request::ConfirmCatalog);
             // The work goes on, because one of its scans may hold something that the call needs.
             match select(Box::pin(self.answer(requests, request)), work.as_mut()).await {
-                Either::Left((answer, _)) => drop(reply.send(answer)),
+                Either::Left((answer, _)) => {
+                    // A task that wakes itself is queued again, which wakes a second thread. This poll
+                    // replaces the work's waker with one that does nothing, until the loop polls it again.
+                    if precedes_write && let Some(result) = work.as_mut().now_or_never() {
+                        return result;
+                    }
+                    drop(reply.send(answer));
+                }
                 Either::Right((result, unneeded)) => {
                     // A function that is interrupted would leave half of its writes.
                     drop(unneeded.await);

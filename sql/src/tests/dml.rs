@@ -1,5 +1,10 @@
 //! INSERT, UPDATE and DELETE.
 
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::codec::row_codec;
 use meridian_sql_types::PgType;
@@ -231,5 +236,43 @@ fn parameters_get_their_types_from_where_they_stand() {
             assert_eq!(run_with(session, select, &[], values).await, expected);
         }
         assert_eq!(run(session, "select count(*) from t").await, "[count]\n2");
+    });
+}
+
+#[test]
+fn a_write_in_a_block_does_not_wake_its_own_task() {
+    struct Wakeups(AtomicUsize);
+    impl Wake for Wakeups {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    with_bench(|mut bench| async move {
+        bench.ok(TABLE).await;
+        bench.ok("begin; insert into t values (1, 'x')").await;
+        let wakeups = Arc::new(Wakeups(AtomicUsize::new(0)));
+        let waker = Waker::from(Arc::clone(&wakeups));
+        let write = pin!(bench.run("insert into t values (2, 'x')"));
+        let outcome = write.poll(&mut Context::from_waker(&waker));
+        assert_eq!(outcome, Poll::Ready("INSERT 0 1".to_owned()));
+        assert_eq!(wakeups.0.load(Ordering::Relaxed), 0);
+    });
+}
+
+#[test]
+fn a_duplicate_among_many_ascending_keys_is_found_wherever_it_is() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table u (k int primary key)").await;
+        let insert = |repeated| {
+            format!(
+                "insert into u select n - (n >= {repeated})::int from generate_series(1, 2100) n"
+            )
+        };
+        for repeated in [2, 256, 257, 1_025, 2_100] {
+            let output = bench.run(&insert(repeated)).await;
+            assert!(output.contains("duplicate key"), "{repeated}: {output}");
+        }
+        assert_eq!(bench.ok(&insert(1)).await, "INSERT 0 2100");
+        assert_eq!(bench.ok("select count(*), max(k) from u").await, "[count|max]\n2100|2099");
     });
 }

@@ -106,6 +106,19 @@ impl ChangeGuard {
     }
 }
 
+/// Puts the values of a COPY, which have the types of their columns already, into the table's order.
+fn copied_row(mut values: Row, given: &Assignments, width: usize) -> Row {
+    if given.iter().map(|(position, _)| *position).eq(0..values.len()) {
+        values.resize_with(width, || ScalarValue::Null);
+        return values;
+    }
+    let mut row = vec![ScalarValue::Null; width];
+    for ((position, _), value) in given.iter().zip(values) {
+        row[*position] = value;
+    }
+    row
+}
+
 impl TableWriter<'_> {
     /// Runs the whole write.
     pub(super) async fn run(
@@ -187,13 +200,11 @@ impl TableWriter<'_> {
                     for place in group {
                         let (from, given) =
                             (&mut chunk[place / lists.len()], &lists[place % lists.len()]);
-                        let mut row = vec![ScalarValue::Null; table.columns.len()];
+                        let mut row;
                         if is_copy {
-                            // COPY has parsed each value as the type of its column.
-                            for ((position, _), value) in given.iter().zip(from.drain(..)) {
-                                row[*position] = value;
-                            }
+                            row = copied_row(std::mem::take(from), given, table.columns.len());
                         } else {
+                            row = vec![ScalarValue::Null; table.columns.len()];
                             self.assign(given, from, &mut row, count - place).await?;
                         }
                         self.assign(&insertion.defaults, from, &mut row, count - place).await?;

@@ -206,6 +206,31 @@ impl Changes {
         Ok(())
     }
 
+    /// Inserts rows without searching for each key. Does nothing and returns false unless their keys ascend
+    /// from the last changed one, they fit, and they need neither index entries nor foreign key checks.
+    pub(super) fn append(&mut self, table: &BoundTable, rows: &[Row]) -> Result<bool, SqlError> {
+        let known = self.rows.get(&table.info.id);
+        // Joining two maps moves all their elements.
+        let is_small = known.map_or(0, BTreeMap::len) < 4 * rows.len();
+        if !(is_small && table.indexes.is_empty() && table.references.is_empty()) {
+            return Ok(false);
+        }
+        let last = known.and_then(|it| it.keys().next_back());
+        let (mut added, mut bytes) = (Vec::<(Vec<u8>, Change)>::with_capacity(rows.len()), 0);
+        for row in rows {
+            let (key, value) = table.codec.encode_scalars(row)?;
+            bytes += key.len() + value.len();
+            let previous = added.last().map(|it| &it.0).or(last);
+            if previous >= Some(&key) || self.bytes + bytes > self.limit {
+                return Ok(false);
+            }
+            added.push((key, Change { new: Some(value), ..Change::default() }));
+        }
+        self.bytes += bytes;
+        self.rows.entry(table.info.id).or_default().append(&mut added.into_iter().collect());
+        Ok(true)
+    }
+
     /// Undoes the write of a row by this statement. [`Self::rewrite`] must follow.
     pub(super) fn withdraw(
         &mut self,

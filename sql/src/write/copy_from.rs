@@ -105,7 +105,8 @@ fn parse(
         };
         value.map_err(|error| error.context(copied.place(record, place)))
     };
-    let mut row = Row::with_capacity(types.len());
+    // A table without a primary key has a further, hidden column.
+    let mut row = Row::with_capacity(types.len() + 1);
     for place in 0..types.len() {
         row.push(value(place)?);
     }

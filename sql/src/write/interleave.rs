@@ -37,8 +37,8 @@ pub(super) async fn look(
     changes: &mut Changes,
     cascade: bool,
 ) -> Result<(), QueryError> {
-    let table = place.table.id;
-    let added: Vec<Vec<u8>> = changes.added(table).cloned().collect();
+    let (table, has_parent) = (place.table.id, place.table.interleaved.is_some());
+    let added: Vec<Vec<u8>> = changes.added(table).take_while(|_| has_parent).cloned().collect();
     let gone: Vec<Vec<u8>> = changes.gone(table).cloned().collect();
     place.look_at(&added, &gone, cascade, changes).await
 }

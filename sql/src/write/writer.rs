@@ -95,6 +95,14 @@ impl<'w> TableWriter<'w> {
     /// The same for many rows, whose index expressions are computed together.
     pub(super) async fn insert_many(&mut self, rows: Vec<Row>) -> Result<(), QueryError> {
         let table = &self.write.table;
+        let is_observed = self.work.is_row_by_row
+            || self.write.operation(TriggerEvent::Insert).is_some()
+            || self.write.view_check.is_some()
+            || self.write.returning.is_some();
+        if !is_observed && self.changes.append(table, &rows)? {
+            self.written.count += rows.len() as u64;
+            return Ok(());
+        }
         let mut entries = table.entries_of(&rows).into_iter().flatten();
         for row in rows {
             match entries.next() {

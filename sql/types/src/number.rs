@@ -67,6 +67,9 @@ pub(crate) fn value_out_of_range(text: &str, type_name: &str) -> SqlError {
 /// The integer that a text begins with, far out of range if it has very many digits, and whether
 /// it is all of the text.
 fn leading_integer(text: &str) -> Option<(i128, bool)> {
+    if let Ok(plain) = text.parse::<i64>() {
+        return Some((plain.into(), true));
+    }
     let trimmed = trim(text).as_bytes();
     let (negative, digits) = match trimmed {
         [b'-', rest @ ..] => (true, rest),

@@ -12,7 +12,8 @@ impl KeyBuilder {
     /// An empty key.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        // Most keys fit, and are then allocated once.
+        Self { bytes: Vec::with_capacity(16) }
     }
 
     /// A key that continues `prefix`, which this builder has made before.

@@ -31,7 +31,12 @@ impl RowCodec {
             .key
             .iter()
             .map(|it| to_key(&row[it.position], schema.columns[it.position].pg_type));
-        Ok(key::encode(schema, values.collect::<Result<Vec<_>, _>>()?.into_iter()))
+        let mut failure = None;
+        let key = key::encode(
+            schema,
+            values.map_while(|it| it.map_err(|error| failure = Some(error)).ok()),
+        );
+        failure.map_or(Ok(key), Err)
     }
 
     /// The key and the value of a row that has all columns in the table's order.
@@ -40,7 +45,11 @@ impl RowCodec {
     /// As [`Self::key_of_row`].
     pub fn encode_scalars(&self, row: &[ScalarValue]) -> Result<(Vec<u8>, Vec<u8>), SqlError> {
         let key = self.key_of_row(row)?;
-        let mut writer = Writer::with_capacity(16 + self.stored.len() * 8);
+        let size = |position: &usize| match &row[*position] {
+            ScalarValue::Utf8(Some(text)) => text.len() + 4,
+            _ => 8,
+        };
+        let mut writer = Writer::with_capacity(4 + self.stored.iter().map(size).sum::<usize>());
         for &position in self.stored.iter().filter(|at| !row[**at].is_null()) {
             let (value, column) = (&row[position], &self.schema.columns[position]);
             if let Some(stored) = to_stored(value, column.pg_type) {
