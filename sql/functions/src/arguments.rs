@@ -5,31 +5,57 @@ use std::borrow::Cow;
 use bigdecimal::BigDecimal;
 use datafusion::arrow::array::types::IntervalMonthDayNano;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
+use meridian_sql_types::cell::Cell;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, Value, text};
 
 /// An argument for all rows, converted to what the function takes.
-pub(crate) struct Argument {
-    pub(crate) array: ArrayRef,
+pub(crate) struct Argument<'a> {
+    pub(crate) values: Values<'a>,
     pub(crate) pg_type: PgType,
     /// What it was before: `Unknown` for a quoted literal.
     pub(crate) given: PgType,
-    /// The same value for all rows.
-    pub(crate) single: bool,
+}
+
+pub(crate) enum Values<'a> {
+    /// One element for each row.
+    Column(ArrayRef),
+    /// One element for all rows.
+    Repeated(ArrayRef),
+    /// A scalar, in a call for one row.
+    Cell(Cell<'a>),
 }
 
 /// One row's arguments. What is asked for as a type is of that type: the signature says so. Of NULL, which only
 /// lenient functions see, it is empty, zero or false.
 pub(crate) struct Call<'a> {
-    pub(crate) arguments: &'a [Argument],
+    pub(crate) arguments: &'a [Argument<'a>],
     pub(crate) row: usize,
     pub(crate) format: &'a SessionFormat,
 }
 
 impl<'a> Call<'a> {
+    /// The array that holds an argument, and its position there. `None` for NULL and for a scalar.
     fn at(&self, at: usize) -> Option<(&'a dyn Array, usize)> {
-        let argument = self.arguments.get(at)?;
-        let row = if argument.single { 0 } else { self.row };
-        (!argument.array.is_null(row)).then_some((argument.array.as_ref(), row))
+        let (array, row) = match &self.arguments.get(at)?.values {
+            Values::Column(array) => (array, self.row),
+            Values::Repeated(array) => (array, 0),
+            Values::Cell(_) => return None,
+        };
+        (!array.is_null(row)).then_some((array.as_ref(), row))
+    }
+
+    fn scalar(&self, at: usize) -> Option<&'a Cell<'a>> {
+        match &self.arguments.get(at)?.values {
+            Values::Cell(cell) => Some(cell),
+            Values::Column(_) | Values::Repeated(_) => None,
+        }
+    }
+
+    pub(crate) fn cell(&self, at: usize) -> Result<Cell<'a>, SqlError> {
+        match self.at(at) {
+            Some((array, row)) => Cell::of(array, row),
+            None => Ok(self.scalar(at).cloned().unwrap_or(Cell::Null)),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -38,7 +64,7 @@ impl<'a> Call<'a> {
 
     /// Whether it is NULL, or not given.
     pub(crate) fn is_null(&self, at: usize) -> bool {
-        self.at(at).is_none()
+        self.at(at).is_none() && matches!(self.scalar(at), None | Some(Cell::Null))
     }
 
     pub(crate) fn pg_type(&self, at: usize) -> PgType {
@@ -51,10 +77,13 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) fn value(&self, at: usize) -> Value {
-        self.at(at).map_or(Value::Null, |(array, row)| Value::of(array, row))
+        self.cell(at).map_or(Value::Null, Value::from)
     }
 
     pub(crate) fn text(&self, at: usize) -> &'a str {
+        if let Some(Cell::Text(text)) = self.scalar(at) {
+            return text;
+        }
         let text = self.at(at).and_then(|(array, row)| Some((array.as_string_opt::<i32>()?, row)));
         text.map_or("", |(texts, row)| texts.value(row))
     }
@@ -131,8 +160,10 @@ impl<'a> Call<'a> {
 
     /// The text that PostgreSQL shows a value of any type as; of NULL, nothing.
     pub(crate) fn shown(&self, at: usize) -> Result<Option<String>, SqlError> {
-        let Some((array, row)) = self.at(at) else { return Ok(None) };
-        text::format(array, row, self.pg_type(at), self.format).map(Some)
+        if self.is_null(at) {
+            return Ok(None);
+        }
+        text::format_cell(&self.cell(at)?, self.pg_type(at), self.format).map(Some)
     }
 
     /// A value as a cast to `text` makes it, which spells a boolean out; of NULL, nothing.
@@ -170,10 +201,5 @@ impl<'a> Call<'a> {
             }
         }
         Ok(())
-    }
-
-    /// The array that an argument is, and the row in it.
-    pub(crate) fn raw(&self, at: usize) -> Option<(&'a dyn Array, usize)> {
-        self.at(at)
     }
 }

@@ -4,22 +4,18 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, new_null_array};
-use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature as Accepts, Volatility,
 };
 use meridian_sql_types::error::external;
-use meridian_sql_types::value::{self, NODE_MEMORY};
-use meridian_sql_types::{
-    BaseType, PgType, SessionFormat, SqlError, SqlState, Value, assign, session_format, text,
-};
+use meridian_sql_types::{BaseType, PgType, SqlError, session_format};
 
-use crate::arguments::{Argument, Call};
-use crate::function::{Body, Function, Functions, Outcome, SessionBody};
+use crate::function::{Body, Function, Functions};
+use crate::resolved_call::ResolvedCall;
 use crate::signature::{Given, Kind, Signature, resolve};
 
 /// The functions of one name.
@@ -69,6 +65,20 @@ impl Udf {
 
     pub(crate) fn resolve(&self, given: &[Given]) -> Result<&Function, SqlError> {
         resolve(self.name, &self.overloads, |function: &Function| &function.signature, given)
+    }
+
+    /// Resolves a call with these arguments, of which some may be constants.
+    pub(crate) fn call(
+        &self,
+        fields: &[FieldRef],
+        constants: &[Option<&ScalarValue>],
+        returns: &Field,
+        options: &ConfigOptions,
+    ) -> Result<ResolvedCall> {
+        let given = given(fields, constants);
+        let function = self.resolve(&given).map_err(external)?;
+        let element = element(&function.signature, &given, fields);
+        Ok(ResolvedCall::new(function, &given, element, returns, session_format(options)?))
     }
 }
 
@@ -164,42 +174,9 @@ impl ScalarUDFImpl for Udf {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let constants: Vec<_> = args.args.iter().map(constant).collect();
-        let given = given(&args.arg_fields, &constants);
-        let function = self.resolve(&given).map_err(external)?;
-        let format = session_format(&args.config_options)?;
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
-            && function.volatility != Volatility::Volatile;
-        let rows = if is_scalar { 1 } else { args.number_rows };
-        let element = element(&function.signature, &given, &args.arg_fields);
-        let mut arguments = Vec::with_capacity(given.len());
-        for (at, (arg, given)) in args.args.iter().zip(&given).enumerate() {
-            let (array, single) = match arg {
-                ColumnarValue::Scalar(value) => (value.to_array()?, true),
-                ColumnarValue::Array(array) => (Arc::clone(array), false),
-            };
-            let target = function.signature.parameter(at);
-            let argument = converted(array, given.pg_type, target, &element, &format)?;
-            arguments.push(Argument { single, ..argument });
-        }
-        let answers = match &function.body {
-            Body::Plain(body) => {
-                function.answers(*body, &arguments, rows, args.return_field.data_type(), &format)
-            }
-            Body::OfSession(body) => call_in_session(function, body.as_ref(), &arguments, rows),
-        };
-        let array = value::array(args.return_field.data_type(), answers.map_err(external)?.iter());
-        if is_scalar {
-            return Ok(ColumnarValue::Scalar(single(&array)?));
-        }
-        Ok(ColumnarValue::Array(array))
-    }
-}
-
-/// The only value of an array. A list keeps what is known of its elements.
-fn single(array: &ArrayRef) -> Result<ScalarValue> {
-    match array.as_list_opt::<i32>() {
-        Some(list) => Ok(ScalarValue::List(Arc::new(list.clone()))),
-        None => ScalarValue::try_from_array(array, 0),
+        let call =
+            self.call(&args.arg_fields, &constants, &args.return_field, &args.config_options)?;
+        call.for_batch(&args.args, args.number_rows)
     }
 }
 
@@ -208,49 +185,6 @@ fn constant(value: &ColumnarValue) -> Option<&ScalarValue> {
         ColumnarValue::Scalar(value) => Some(value),
         ColumnarValue::Array(_) => None,
     }
-}
-
-impl Function {
-    fn answers(
-        &self,
-        body: fn(&Call<'_>) -> Outcome,
-        arguments: &[Argument],
-        rows: usize,
-        returns: &DataType,
-        format: &SessionFormat,
-    ) -> Result<Vec<Value>, SqlError> {
-        let mut answers = Vec::with_capacity(rows);
-        let mut size = 0;
-        for row in 0..rows {
-            // A function has no access to the query's pool, and its results can be of any size.
-            size += answers.last().map_or(0, Value::size);
-            if size > NODE_MEMORY {
-                let name = self.signature.name;
-                let detail = format!("The results of {name} exceed {NODE_MEMORY} bytes.");
-                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").detail(detail));
-            }
-            let call = Call { arguments, row, format };
-            let is_null = self.strict && (0..arguments.len()).any(|at| call.is_null(at));
-            answers.push(if is_null { Value::Null } else { body(&call)?.within(returns)? });
-        }
-        Ok(answers)
-    }
-}
-
-fn call_in_session(
-    function: &Function,
-    body: &SessionBody,
-    arguments: &[Argument],
-    rows: usize,
-) -> Result<Vec<Value>, SqlError> {
-    let answer = |row| {
-        let at = |argument: &Argument| if argument.single { 0 } else { row };
-        let values: Vec<Value> =
-            arguments.iter().map(|arg| Value::of(&arg.array, at(arg))).collect();
-        let is_null = function.strict && values.contains(&Value::Null);
-        if is_null { Ok(Value::Null) } else { body(&values) }
-    };
-    (0..rows).map(answer).collect()
 }
 
 /// The field of an array's elements, with the type that only the array's own field tells.
@@ -312,82 +246,6 @@ fn depth(signature: &Signature, fields: &[FieldRef]) -> usize {
         if signature.parameter(at) == Kind::Array { depth } else { 1 }
     };
     fields.iter().enumerate().map(depth).max().unwrap_or(1).max(1)
-}
-
-/// An argument as its function takes it.
-fn converted(
-    array: ArrayRef,
-    source: PgType,
-    target: Kind,
-    element: &Field,
-    format: &SessionFormat,
-) -> Result<Argument> {
-    let element_type = PgType::of_field(element);
-    let own = match target {
-        Kind::Is(PgType::Array(element)) => Some(element.plain().field("item", true)),
-        _ => None,
-    };
-    let target = match target {
-        Kind::Is(target) => target,
-        Kind::Any | Kind::Item | Kind::Rows(_) => {
-            if source == PgType::Unknown {
-                PgType::Text
-            } else {
-                source
-            }
-        }
-        Kind::Element => element_type,
-        // The catalogs' vectors are read as they are.
-        Kind::Array if matches!(source, PgType::Int2Vector | PgType::OidVector) => source,
-        Kind::Array => PgType::Array(element_type.base()),
-    };
-    let argument = |array| Ok(Argument { array, pg_type: target, given: source, single: false });
-    let data_type = array.data_type();
-    if data_type.is_null() {
-        return argument(new_null_array(&target.arrow_type(), array.len()));
-    }
-    if matches!(data_type, DataType::Utf8View | DataType::LargeUtf8) {
-        return converted(
-            cast(&array, &DataType::Utf8)?,
-            source,
-            Kind::Is(target),
-            element,
-            format,
-        );
-    }
-    if source == PgType::Unknown && !target.is_string() {
-        // A literal, and so the same for all rows.
-        let literal = ScalarValue::try_from_array(&array, 0)?;
-        let ScalarValue::Utf8(Some(written)) = literal else {
-            return argument(new_null_array(&target.arrow_type(), array.len()));
-        };
-        let value = text::parse(target, &written, format).map_err(external)?;
-        return argument(value.to_array_of_size(array.len())?);
-    }
-    let same = source.base() == target.base() && source.is_array() == target.is_array();
-    // Integers are numerics, too.
-    let as_it_is = same
-        || source == PgType::Unknown
-        || target == PgType::UnboundedNumeric && source.is_number()
-        || source.is_string() && target.is_string();
-    let numbers = target == PgType::Array(BaseType::Numeric);
-    if as_it_is || numbers {
-        return argument(array);
-    }
-    if target.is_array() && (!source.is_array() || element_type.is_oid()) {
-        return argument(cast(&array, &list_like(data_type, own.as_ref().unwrap_or(element)))?);
-    }
-    argument(assign::cast_array(&array, source, target, format).map_err(external)?)
-}
-
-/// The type of arrays of as many dimensions, with these elements.
-fn list_like(data_type: &DataType, element: &Field) -> DataType {
-    match data_type {
-        DataType::List(item) if matches!(item.data_type(), DataType::List(_)) => {
-            DataType::new_list(list_like(item.data_type(), element), true)
-        }
-        _ => DataType::List(Arc::new(element.clone())),
-    }
 }
 
 /// The functions as DataFusion calls them, one for each name.

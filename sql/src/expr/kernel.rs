@@ -1,8 +1,8 @@
 //! The operations of a row expression that need all their operands.
 //!
 //! Integer arithmetic uses the element functions of Arrow's kernels, so values and errors agree with
-//! those of batches. Decimal arithmetic follows Arrow's rules for types. Functions, and all other
-//! operators, run DataFusion's own code on one row.
+//! those of batches. Decimal arithmetic follows Arrow's rules for types. Meridian's own functions and
+//! casts take scalars. All other functions and operators run DataFusion's code on one row.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Operator, ScalarFunctionArgs, ScalarUDF};
 use datafusion::physical_expr::PhysicalExpr;
+use meridian_sql_functions::RowCall;
 use meridian_sql_types::error::external;
 use meridian_sql_types::{PgType, SessionFormat, assign};
 
@@ -38,6 +39,9 @@ pub(crate) enum Kernel {
     Concat,
     Not,
     IsNull(bool),
+    /// One of Meridian's functions, and the types of its arguments.
+    Call(RowCall, Vec<DataType>),
+    /// Any other function.
     Function(Box<Function>),
     /// DataFusion's expression over a batch of one row, whose columns are the operands.
     Batch(Arc<dyn PhysicalExpr>, SchemaRef),
@@ -61,7 +65,7 @@ pub(super) fn is_ordered(data_type: &DataType) -> bool {
 }
 
 impl Kernel {
-    pub(super) fn apply(&self, operands: Vec<ScalarValue>) -> Result<ScalarValue> {
+    pub(super) fn apply(&self, mut operands: Vec<ScalarValue>) -> Result<ScalarValue> {
         use ScalarValue::{Boolean, Int16, Int32, Int64};
         Ok(match (self, operands.as_slice()) {
             (Self::Compare(_), [left, right]) if left.is_null() || right.is_null() => Boolean(None),
@@ -80,7 +84,12 @@ impl Kernel {
                 };
                 value_at(&compute(&a.to_array()?, &b.to_array()?)?, 0)?
             }
+            (Self::Cast(DataType::Int64), [Int32(value)]) => Int64(value.map(i64::from)),
+            (Self::Cast(to), [value]) if value.data_type() == *to => value.clone(),
             (Self::Cast(to), [value]) => value.cast_to(to)?,
+            (Self::Convert(from, to, format), [value]) if !to.is_array() => {
+                assign::cast(value, *from, *to, format).map_err(external)?
+            }
             (Self::Convert(from, to, format), [value]) => value_at(
                 &assign::cast_array(&value.to_array()?, *from, *to, format).map_err(external)?,
                 0,
@@ -92,6 +101,14 @@ impl Kernel {
             (Self::Not, [Boolean(value)]) => Boolean(value.map(|value| !value)),
             (Self::Not, [ScalarValue::Null]) => Boolean(None),
             (Self::IsNull(wanted), [value]) => (value.is_null() == *wanted).into(),
+            (Self::Call(call, types), _) => {
+                for (value, wanted) in operands.iter_mut().zip(types) {
+                    if value.data_type() != *wanted {
+                        *value = value_at(&column_of(vec![value.clone()], wanted)?, 0)?;
+                    }
+                }
+                call.invoke(&operands)?
+            }
             (Self::Function(function), _) => function.call(operands)?,
             (Self::Batch(expr, schema), _) => {
                 let columns = operands.into_iter().zip(schema.fields());

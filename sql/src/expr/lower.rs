@@ -11,7 +11,8 @@ use datafusion::physical_expr::expressions::{
 };
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_expr_common::physical_expr::is_volatile;
-use meridian_sql_functions::arithmetic::checked::checked;
+use meridian_sql_functions::RowCall;
+use meridian_sql_functions::arithmetic::checked::{checked, operator_of};
 use meridian_sql_functions::short_circuit::is_first_not_null;
 use meridian_sql_types::{PgType, SessionFormat};
 
@@ -63,6 +64,11 @@ impl RowExpr {
             if let Some(conversion) = conversion(call) {
                 return Ok(Self::Kernel(conversion, vec![lower(&call.args()[0])?]));
             }
+            if let Some(op) = operator_of(call.fun()) {
+                let widened = |it| Self::Kernel(Kernel::Cast(call.return_type().clone()), vec![it]);
+                let operands = operands()?.into_iter().map(widened).collect();
+                return Ok(Self::Kernel(Kernel::Arithmetic(op), operands));
+            }
             if let [first, second] = call.args()
                 && is_first_not_null(call.fun())
             {
@@ -110,13 +116,7 @@ fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
         });
     }
     if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
-        let argument = |it: &Physical| Ok((it.return_field(schema)?, it.is::<Literal>()));
-        return Ok(Some(Kernel::Function(Box::new(Function {
-            udf: call.fun().clone(),
-            arguments: call.args().iter().map(argument).collect::<Result<_>>()?,
-            returns: expr.return_field(schema)?,
-            options: Arc::new(call.config_options().clone()),
-        }))));
+        return function(call, schema).map(Some);
     }
     if let Some(cast) = expr.downcast_ref::<CastExpr>().filter(|it| !it.cast_type().is_nested()) {
         return Ok(Some(Kernel::Cast(cast.cast_type().clone())));
@@ -125,6 +125,22 @@ fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
         return Ok(Some(Kernel::IsNull(expr.is::<IsNullExpr>())));
     }
     Ok(expr.is::<NotExpr>().then_some(Kernel::Not))
+}
+
+fn function(call: &ScalarFunctionExpr, schema: &Schema) -> Result<Kernel> {
+    let (arguments, options) = (call.args().iter(), call.config_options());
+    let fields = arguments.clone().map(|it| it.return_field(schema)).collect::<Result<Vec<_>>>()?;
+    let constants: Vec<_> = arguments.map(|it| it.downcast_ref().map(Literal::value)).collect();
+    let returns = call.return_field(schema)?;
+    if let Some(own) = RowCall::new(call.fun(), &fields, &constants, &returns, options) {
+        return Ok(Kernel::Call(own, fields.iter().map(|it| it.data_type().clone()).collect()));
+    }
+    Ok(Kernel::Function(Box::new(Function {
+        udf: call.fun().clone(),
+        arguments: fields.into_iter().zip(constants.iter().map(Option::is_some)).collect(),
+        returns,
+        options: Arc::new(options.clone()),
+    })))
 }
 
 /// Leaves the root of an expression to DataFusion. Its children become columns, except constants.

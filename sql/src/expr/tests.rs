@@ -12,6 +12,7 @@ use datafusion::logical_expr::{Expr, Operator, binary_expr, cast, col, lit};
 use datafusion::physical_expr::create_physical_expr;
 use futures::FutureExt;
 use meridian_sql_functions::arithmetic::checked::{call, checked};
+use meridian_sql_functions::arithmetic::numeric::{self, Operation};
 use meridian_sql_functions::short_circuit::first_not_null;
 use meridian_sql_types::PgType;
 use proptest::prelude::*;
@@ -137,6 +138,14 @@ proptest! {
     }
 
     #[test]
+    fn arithmetic_of_two_integer_types_agrees([a, _] in integers(), [b, _] in integers()) {
+        for op in [Operator::Plus, Operator::Minus, Operator::Multiply] {
+            let lowered = agree(&call(op, col("a"), col("b")), &[a.clone(), b.clone()]);
+            prop_assert!(matches!(lowered, RowExpr::Kernel(Kernel::Arithmetic(_), _)));
+        }
+    }
+
+    #[test]
     fn decimal_arithmetic_agrees(row in [decimal(), decimal()]) {
         for op in [Operator::Plus, Operator::Minus, Operator::Multiply] {
             let lowered = agree(&binary_expr(col("a"), op, col("b")), &row);
@@ -172,6 +181,27 @@ proptest! {
             prop_assert!(matches!(arrows, RowExpr::Kernel(Kernel::Cast(_), _)) || from == to);
             let ours = agree(&analyze::cast::converted(col("a"), from, to), &row);
             prop_assert!(matches!(ours, RowExpr::Kernel(Kernel::Convert(..), _)));
+        }
+    }
+
+    #[test]
+    fn functions_agree_and_are_resolved_once(row in prop_oneof![integers(), ordered(), [decimal(), decimal()]]) {
+        let library = |name, arguments| meridian_sql_functions::call(name, arguments).unwrap();
+        let joined = library("concat_ws", vec![lit("|"), col("a"), col("b")]);
+        let mut calls = vec![
+            library("strpos", vec![joined.clone(), lit("1")]),
+            library("left", vec![joined.clone(), lit("2")]),
+            library("string_to_array", vec![joined.clone(), lit("|")]),
+            library("to_jsonb", vec![col("a")]),
+            joined,
+        ];
+        if row[0].data_type().is_numeric() {
+            let operations = [Operation::Add, Operation::Multiply, Operation::Divide];
+            calls.extend(operations.map(|it| numeric::call(it, vec![col("a"), col("b")])));
+            calls.push(numeric::call(Operation::Own, vec![col("a")]));
+        }
+        for call in calls {
+            prop_assert!(matches!(agree(&call, &row), RowExpr::Kernel(Kernel::Call(..), _)));
         }
     }
 

@@ -1,4 +1,4 @@
-//! A borrowed view of one element of any Arrow array.
+//! A borrowed view of one element of any Arrow array, or of a scalar.
 
 use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::BigInt;
@@ -13,6 +13,7 @@ use datafusion::arrow::array::types::{
 };
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, StructArray};
 use datafusion::arrow::datatypes::{DataType, IntervalUnit, TimeUnit, i256};
+use datafusion::common::ScalarValue;
 
 use crate::calendar::{TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY};
 use crate::error::{SqlError, SqlState};
@@ -20,6 +21,7 @@ use crate::numeric::unconstrained;
 use crate::pg_type::arrow;
 
 /// A value, borrowed from its array.
+#[derive(Clone)]
 pub enum Cell<'a> {
     /// NULL.
     Null,
@@ -157,6 +159,28 @@ impl<'a> Cell<'a> {
             DataType::Struct(_) => Self::Struct(array.as_struct(), row),
             other => return Err(unsupported(other)),
         })
+    }
+
+    /// The cell of a scalar. Returns `None` for the rarer types, which need an array.
+    #[must_use]
+    pub fn of_scalar(value: &'a ScalarValue) -> Option<Self> {
+        let cell = match value {
+            ScalarValue::Boolean(value) => value.map(Self::Bool),
+            ScalarValue::Int16(value) => value.map(|it| Self::Int(it.into())),
+            ScalarValue::Int32(value) => value.map(|it| Self::Int(it.into())),
+            ScalarValue::Int64(value) => value.map(Self::Int),
+            ScalarValue::Float64(value) => value.map(Self::Float8),
+            ScalarValue::Decimal128(digits, _, scale) => digits.map(|it| Self::Decimal(it, *scale)),
+            ScalarValue::Decimal256(packed, ..) if value.data_type() == arrow::UNCONSTRAINED => {
+                let parts = packed.map(unconstrained::unpack);
+                parts.map(|(digits, scale)| Self::WideDecimal(digits, scale))
+            }
+            ScalarValue::Utf8(text) => text.as_deref().map(Self::Text),
+            ScalarValue::Date32(days) => days.map(Self::Date),
+            ScalarValue::TimestampMicrosecond(micros, _) => micros.map(Self::Timestamp),
+            _ => return None,
+        };
+        Some(cell.unwrap_or(Self::Null))
     }
 
     /// A cell of a date, time or interval that isn't NULL.

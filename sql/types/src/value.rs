@@ -96,25 +96,7 @@ impl Value {
 
     /// The value at `row` of an array; NULL where Arrow has something that PostgreSQL hasn't.
     pub fn of(array: &dyn Array, row: usize) -> Self {
-        match Cell::of(array, row) {
-            Ok(Cell::Null) | Err(_) => Self::Null,
-            Ok(Cell::Bool(value)) => Self::Bool(value),
-            Ok(Cell::Int(value) | Cell::Time(value) | Cell::Timestamp(value)) => Self::Int(value),
-            Ok(Cell::Unsigned(value)) => Self::Int(value.try_into().unwrap_or(i64::MAX)),
-            Ok(Cell::Date(days)) => Self::Int(days.into()),
-            Ok(Cell::Float4(value)) => Self::Float(value.into()),
-            Ok(Cell::Float8(value)) => Self::Float(value),
-            Ok(ref number @ (Cell::Decimal(..) | Cell::WideDecimal(..))) => {
-                cell::number(number).into()
-            }
-            Ok(Cell::Text(text)) => Self::text(text.to_owned()),
-            Ok(Cell::Bytes(bytes)) => Self::Bytes(bytes.to_vec()),
-            Ok(Cell::Interval(value)) => Self::Interval(value),
-            Ok(Cell::List(items)) => (0..items.len()).map(|at| Self::of(&items, at)).collect(),
-            Ok(Cell::Struct(record, row)) => {
-                record.columns().iter().map(|column| Self::of(column, row)).collect()
-            }
-        }
+        Cell::of(array, row).map_or(Self::Null, Self::from)
     }
 
     /// The same, if the type holds it.
@@ -158,6 +140,28 @@ fn unscaled(value: &Value, scale: i8) -> Option<i128> {
     };
     let digits = number.into_bigint_and_scale().0.to_i128()?;
     (digits.unsigned_abs() < 10_u128.pow(38)).then_some(digits)
+}
+
+impl From<Cell<'_>> for Value {
+    fn from(cell: Cell<'_>) -> Self {
+        match cell {
+            Cell::Null => Self::Null,
+            Cell::Bool(value) => Self::Bool(value),
+            Cell::Int(value) | Cell::Time(value) | Cell::Timestamp(value) => Self::Int(value),
+            Cell::Unsigned(value) => Self::Int(value.try_into().unwrap_or(i64::MAX)),
+            Cell::Date(days) => Self::Int(days.into()),
+            Cell::Float4(value) => Self::Float(value.into()),
+            Cell::Float8(value) => Self::Float(value),
+            Cell::Decimal(..) | Cell::WideDecimal(..) => cell::number(&cell).into(),
+            Cell::Text(text) => Self::text(text.to_owned()),
+            Cell::Bytes(bytes) => Self::Bytes(bytes.to_vec()),
+            Cell::Interval(value) => Self::Interval(value),
+            Cell::List(items) => (0..items.len()).map(|at| Self::of(&items, at)).collect(),
+            Cell::Struct(record, row) => {
+                record.columns().iter().map(|column| Self::of(column, row)).collect()
+            }
+        }
+    }
 }
 
 impl From<bool> for Value {

@@ -75,6 +75,12 @@ pub fn call(op: Operator, left: Expr, right: Expr) -> Expr {
     Expr::ScalarFunction(ScalarFunction::new_udf(Arc::clone(&FUNCTIONS[place]), vec![left, right]))
 }
 
+/// The operator of a function that [`call`] uses.
+#[must_use]
+pub fn operator_of(function: &ScalarUDF) -> Option<Operator> {
+    function.inner().downcast_ref::<Integers>().map(|it| it.op)
+}
+
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Integers {
     op: Operator,

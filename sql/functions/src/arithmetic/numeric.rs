@@ -63,6 +63,36 @@ impl Operation {
         }
     }
 
+    pub(crate) fn of_function(function: &ScalarUDF) -> Option<Self> {
+        function.inner().downcast_ref::<Arithmetic>().map(|it| it.operation)
+    }
+
+    /// The result for one or two exact numbers.
+    pub(crate) fn of_scalars(self, values: &[ScalarValue]) -> Result<ScalarValue> {
+        let ([left @ right] | [left, right]) = values else {
+            return internal_err!("{} of so many arguments", self.name());
+        };
+        let packed = match Cell::of_scalar(left).zip(Cell::of_scalar(right)) {
+            Some((left, right)) => self.of_cells(&left, &right),
+            None => self.of_row(&left.to_array()?, &right.to_array()?, 0),
+        };
+        packed.map(unconstrained::scalar).map_err(external)
+    }
+
+    fn of_row(
+        self,
+        left: &ArrayRef,
+        right: &ArrayRef,
+        row: usize,
+    ) -> Result<Option<i256>, SqlError> {
+        self.of_cells(&Cell::of(left, row)?, &Cell::of(right, row)?)
+    }
+
+    fn of_cells(self, left: &Cell<'_>, right: &Cell<'_>) -> Result<Option<i256>, SqlError> {
+        let both = cell::number(left).zip(cell::number(right));
+        both.map(|(left, right)| unconstrained::pack(&self.of(&left, &right)?)).transpose()
+    }
+
     fn of(self, left: &BigDecimal, right: &BigDecimal) -> Result<BigDecimal, SqlError> {
         let scale = BigDecimal::fractional_digit_count;
         Ok(match self {
@@ -160,17 +190,8 @@ impl ScalarUDFImpl for Arithmetic {
 
 impl Arithmetic {
     fn exact(&self, left: &ArrayRef, right: &ArrayRef) -> Result<Decimal256Array, SqlError> {
-        let mut answers = Vec::with_capacity(left.len());
-        for row in 0..left.len() {
-            let (left, right) = (Cell::of(left, row)?, Cell::of(right, row)?);
-            answers.push(match cell::number(&left).zip(cell::number(&right)) {
-                Some((left, right)) => {
-                    Some(unconstrained::pack(&self.operation.of(&left, &right)?)?)
-                }
-                None => None,
-            });
-        }
-        Ok(numerics(answers))
+        let results = (0..left.len()).map(|row| self.operation.of_row(left, right, row));
+        results.collect::<Result<_, _>>().map(numerics)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Functions and operators of `jsonb`.
 
-use datafusion::arrow::array::{Array, AsArray};
+use datafusion::arrow::array::Array;
+use meridian_sql_types::cell::Cell;
 use meridian_sql_types::json::operators::{self, Change, Step};
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, Value, normalize_json, text};
 
@@ -30,31 +31,23 @@ pub(super) fn place(at: i64, length: usize) -> Option<usize> {
 }
 
 /// A value of any type as JSON.
-fn json_of(
-    array: &dyn Array,
-    row: usize,
-    pg_type: PgType,
-    format: &SessionFormat,
-) -> Result<String, SqlError> {
-    if array.is_null(row) || array.data_type().is_null() {
-        return Ok("null".to_owned());
-    }
-    if let Some(lists) = array.as_list_opt::<i32>() {
-        let (items, element) = (lists.value(row), pg_type.base().plain());
-        let items = (0..items.len()).map(|at| json_of(&items, at, element, format));
-        return Ok(format!("[{}]", items.collect::<Result<Vec<_>, _>>()?.join(",")));
-    }
-    if let Some(records) = array.as_struct_opt() {
-        let member = |(field, column): (&_, &_)| {
-            let field: &datafusion::arrow::datatypes::FieldRef = field;
-            let column: &datafusion::arrow::array::ArrayRef = column;
-            let value = json_of(column, row, PgType::of_field(field), format)?;
-            Ok(format!("{}:{value}", operators::quoted(field.name())?))
-        };
-        let members = records.fields().iter().zip(records.columns()).map(member);
-        return Ok(format!("{{{}}}", members.collect::<Result<Vec<_>, SqlError>>()?.join(",")));
-    }
-    let shown = text::format(array, row, pg_type, &format.clone().with_iso_dates())?;
+fn json_of(cell: &Cell<'_>, pg_type: PgType, format: &SessionFormat) -> Result<String, SqlError> {
+    let shown = match cell {
+        Cell::Null => return Ok("null".to_owned()),
+        Cell::List(items) => {
+            let element = pg_type.base().plain();
+            let items = (0..items.len()).map(|at| json_of(&Cell::of(items, at)?, element, format));
+            return Ok(format!("[{}]", items.collect::<Result<Vec<_>, _>>()?.join(",")));
+        }
+        Cell::Struct(records, row) => {
+            let members = records.fields().iter().zip(records.columns()).map(|(field, column)| {
+                let value = json_of(&Cell::of(column, *row)?, PgType::of_field(field), format)?;
+                Ok(format!("{}:{value}", operators::quoted(field.name())?))
+            });
+            return Ok(format!("{{{}}}", members.collect::<Result<Vec<_>, SqlError>>()?.join(",")));
+        }
+        _ => text::format_cell(cell, pg_type, &format.clone().with_iso_dates())?,
+    };
     let finite = !matches!(shown.as_str(), "NaN" | "Infinity" | "-Infinity");
     match pg_type {
         PgType::Json | PgType::Jsonb => Ok(shown),
@@ -75,10 +68,7 @@ fn json_of(
 
 impl Call<'_> {
     pub(super) fn json(&self, at: usize) -> Result<String, SqlError> {
-        match self.raw(at) {
-            Some((array, row)) => json_of(array, row, self.pg_type(at), self.format),
-            None => Ok("null".to_owned()),
-        }
+        json_of(&self.cell(at)?, self.pg_type(at), self.format)
     }
 
     pub(super) fn name_of_member(&self, at: usize) -> Result<String, SqlError> {

@@ -2,7 +2,6 @@
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, StructArray};
-use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 
 use super::assign::assign;
@@ -12,7 +11,7 @@ use crate::error::{SqlError, SqlState};
 use crate::format::{SessionFormat, dates};
 use crate::numeric::decimal::{self, Decimal};
 use crate::numeric::unconstrained;
-use crate::pg_type::{PgType, arrow};
+use crate::pg_type::PgType;
 use crate::{calendar, datetime, interval, json, number};
 
 /// [`parse`], as a column of the type holds it: a `numeric` with its scale, an array of one dimension.
@@ -30,11 +29,7 @@ pub fn parse_stored(
     if pg_type != PgType::UnboundedNumeric {
         return parse(pg_type, text, session);
     }
-    let DataType::Decimal256(precision, scale) = arrow::UNCONSTRAINED else {
-        return Err(SqlError::internal("a numeric that is no decimal"));
-    };
-    let number = unconstrained::pack(&Decimal::parse(text)?.into())?;
-    Ok(ScalarValue::Decimal256(Some(number), precision, scale))
+    Ok(unconstrained::scalar(Some(unconstrained::pack(&Decimal::parse(text)?.into())?)))
 }
 
 /// Parses the text of a value, as PostgreSQL's input functions do: a literal of unknown type, a
@@ -198,8 +193,23 @@ pub fn format(
     pg_type: PgType,
     session: &SessionFormat,
 ) -> Result<String, SqlError> {
+    format_cell(&Cell::of(array, row)?, pg_type, session)
+}
+
+/// As [`format()`], for a value that has been read already.
+///
+/// # Errors
+/// As [`format()`].
+pub fn format_cell(
+    cell: &Cell<'_>,
+    pg_type: PgType,
+    session: &SessionFormat,
+) -> Result<String, SqlError> {
+    if let (Cell::Text(text), PgType::Text | PgType::Varchar(_)) = (cell, pg_type) {
+        return Ok((*text).to_owned());
+    }
     let mut out = BytesMut::new();
-    encode(array, row, pg_type, session, &mut out)?;
+    write(cell, pg_type, session, &mut out)?;
     String::from_utf8(out.into()).map_err(|_| SqlError::internal("a text that is not UTF-8"))
 }
 
@@ -250,9 +260,10 @@ pub(super) fn write(
             None => number::write_float8(*value, out),
         },
         Cell::Decimal(value, scale) => decimal::write_decimal128(*value, *scale, out),
-        Cell::WideDecimal(value, scale) => {
-            Decimal::from_unscaled(&value.to_string(), *scale).write(out);
-        }
+        Cell::WideDecimal(value, scale) => match value.to_i128() {
+            Some(value) => decimal::write_decimal128(value, *scale, out),
+            None => Decimal::from_unscaled(&value.to_string(), *scale).write(out),
+        },
         Cell::Text(text) => {
             out.put_slice(text.as_bytes());
             pad(text, pg_type, out);

@@ -17,10 +17,11 @@
 
 use bigdecimal::num_bigint::{BigInt, Sign};
 use bigdecimal::{BigDecimal, RoundingMode, Signed, ToPrimitive, Zero};
-use datafusion::arrow::datatypes::i256;
+use datafusion::arrow::datatypes::{DataType, i256};
+use datafusion::common::ScalarValue;
 
 use crate::error::{SqlError, SqlState};
-use crate::pg_type::arrow::DIGITS;
+use crate::pg_type::arrow::{DIGITS, UNCONSTRAINED};
 
 /// How many of them are shown is below this.
 const MARK: i128 = 100;
@@ -53,12 +54,24 @@ pub fn pack(number: &BigDecimal) -> Result<i256, SqlError> {
     let (bytes, is_negative) = (digits.to_signed_bytes_le(), digits.sign() == Sign::Minus);
     let mut all = [if is_negative { 0xff } else { 0 }; 32];
     all.get_mut(..bytes.len()).ok_or_else(too_long)?.copy_from_slice(&bytes);
+    pack_digits(i256::from_le_bytes(all), shown)
+}
+
+/// Encodes a number that has `shown` of its digits after the point, which must be from 0 to [`DIGITS`].
+pub(crate) fn pack_digits(digits: i256, shown: i64) -> Result<i256, SqlError> {
     let unit = small_power_of_ten(i64::from(DIGITS) - shown).wrapping_mul(i256::from_i128(MARK));
     let limit = small_power_of_ten(38).wrapping_mul(small_power_of_ten(38));
-    let scaled = i256::from_le_bytes(all).checked_mul(unit);
+    let scaled = digits.checked_mul(unit);
     let scaled = scaled.filter(|it| it.wrapping_abs() < limit).ok_or_else(too_long)?;
     let mark = i256::from(shown + 1);
-    Ok(if is_negative { scaled.wrapping_sub(mark) } else { scaled.wrapping_add(mark) })
+    Ok(if digits.is_negative() { scaled.wrapping_sub(mark) } else { scaled.wrapping_add(mark) })
+}
+
+/// An encoded number as a scalar.
+#[must_use]
+pub fn scalar(packed: Option<i256>) -> ScalarValue {
+    let DataType::Decimal256(precision, scale) = UNCONSTRAINED else { unreachable!() };
+    ScalarValue::Decimal256(packed, precision, scale)
 }
 
 /// The displayed digits of an encoded number, and how many of them are after the point.

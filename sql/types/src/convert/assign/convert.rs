@@ -1,4 +1,4 @@
-//! The implementation of casts, one column at a time.
+//! The implementation of casts, for a column or for one value.
 
 use std::sync::Arc;
 
@@ -27,6 +27,7 @@ use crate::json::{self, operators};
 use crate::number::{self, Integer};
 use crate::numeric::decimal::{self, Decimal};
 use crate::numeric::unconstrained;
+use crate::pg_type::arrow::DIGITS;
 use crate::pg_type::{MAX_NUMERIC_PRECISION, PgType};
 use crate::{datetime, interval};
 
@@ -107,6 +108,35 @@ impl Cast<'_> {
             _ => self.others(values, &arrow_type)?,
         };
         Ok(array)
+    }
+
+    /// Converts one value as [`Self::array`] would. Returns `None` for the rarer types, which need an array.
+    pub fn scalar(&self, value: &ScalarValue) -> Result<Option<ScalarValue>, SqlError> {
+        let is_special = match self.source {
+            PgType::Jsonb => true,
+            PgType::Char(_) => !self.target.is_string(),
+            _ => false,
+        };
+        let Some(cell) = Cell::of_scalar(value).filter(|_| !is_special) else { return Ok(None) };
+        Ok(Some(match (self.target, &cell) {
+            (_, Cell::Null) => return Ok(None),
+            (PgType::Int2, _) => self.integer::<i16>(&cell)?.into(),
+            (PgType::Int4, _) => self.integer::<i32>(&cell)?.into(),
+            (PgType::Int8, _) => self.integer::<i64>(&cell)?.into(),
+            (PgType::Float8, _) => self.float8(&cell)?.into(),
+            (PgType::UnboundedNumeric, _) => unconstrained::scalar(Some(self.free(&cell)?)),
+            (PgType::Numeric { precision, scale }, _) => {
+                let digits = self.numeric(&cell, precision, scale)?;
+                ScalarValue::Decimal128(Some(digits), precision, scale)
+            }
+            (PgType::Timestamp, _) => {
+                ScalarValue::TimestampMicrosecond(Some(self.timestamp(&cell)?), None)
+            }
+            (PgType::Text | PgType::Varchar(_) | PgType::Char(_), Cell::Text(text)) => {
+                fit_string(text, self.target, self.excess)?.into()
+            }
+            _ => return Ok(None),
+        }))
     }
 
     /// Converts arrays element by element. Only an explicit cast of an array keeps several dimensions.
@@ -242,6 +272,10 @@ impl Cast<'_> {
     /// A number with the scale that it has itself.
     fn free(&self, cell: &Cell<'_>) -> Result<i256, SqlError> {
         let number = match cell {
+            Cell::Int(value) => return unconstrained::pack_digits((*value).into(), 0),
+            Cell::Decimal(digits, scale @ 0..=DIGITS) => {
+                return unconstrained::pack_digits(i256::from_i128(*digits), (*scale).into());
+            }
             Cell::Float4(value) if value.is_finite() => {
                 Decimal::parse(&format!("{value:.5e}"))?.short()
             }
@@ -265,6 +299,7 @@ impl Cast<'_> {
             Cell::Int(value) => decimal::rescale(i128::from(*value), 0, scale),
             Cell::Unsigned(value) => decimal::rescale(i128::from(*value), 0, scale),
             Cell::Decimal(value, from) => decimal::rescale(*value, *from, scale),
+            Cell::WideDecimal(value, from) if *from == scale => value.to_i128(),
             Cell::WideDecimal(value, from) => {
                 let decimal = Decimal::from_unscaled(&value.to_string(), *from);
                 return decimal.to_scaled(precision, scale);
@@ -355,9 +390,7 @@ impl Cast<'_> {
     }
 
     fn shown(&self, cell: &Cell<'_>) -> Result<String, SqlError> {
-        let mut out = BytesMut::new();
-        text::write(cell, self.source, self.session, &mut out)?;
-        String::from_utf8(out.into()).map_err(|_| SqlError::internal("a text that is not UTF-8"))
+        text::format_cell(cell, self.source, self.session)
     }
 
     fn booleans(&self, values: &dyn Array) -> Result<impl Array + use<>, SqlError> {

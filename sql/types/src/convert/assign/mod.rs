@@ -123,11 +123,11 @@ pub fn assign(
     if is_unchanged(value, source, target) {
         return Ok(value.clone());
     }
-    // Each value of a `serial` column comes this way.
-    if let (ScalarValue::Int64(Some(number)), PgType::Int8, PgType::Int4) = (value, source, target)
-        && let Ok(number) = i32::try_from(*number)
+    if strength(source, target) == Some(Strength::Assignment)
+        && let Some(value) =
+            (Cast { source, target, excess: Excess::Refused, session }).scalar(value)?
     {
-        return Ok(number.into());
+        return Ok(value);
     }
     scalar(value, |values| assign_array(values, source, target, column, session))
 }
@@ -162,6 +162,15 @@ pub fn cast(
     target: PgType,
     session: &SessionFormat,
 ) -> Result<ScalarValue, SqlError> {
+    if is_unchanged(value, source, target) {
+        return Ok(value.clone());
+    }
+    if strength(source, target).is_some()
+        && let Some(value) =
+            (Cast { source, target, excess: Excess::Cut, session }).scalar(value)?
+    {
+        return Ok(value);
+    }
     scalar(value, |values| cast_array(values, source, target, session))
 }
 
@@ -257,6 +266,40 @@ mod tests {
             }
         }
         assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
+    }
+
+    #[test]
+    fn one_value_is_converted_like_a_column() {
+        let session =
+            SessionFormat { time_zone: TimeZone::parse("America/New_York").expect("known") };
+        let types = "bool;int2;int4;int8;float8;numeric;numeric(4,2);numeric(38,37);numeric(3);\
+                     text;varchar(2);char(3);name;json;jsonb;date;timestamp;timestamptz;oid";
+        let types: Vec<_> = types.split(';').map(|it| PgType::from_text(it).expect(it)).collect();
+        let texts = "0;-1;1.50;-99.995;40000;1e30;NaN;true;ab  ;äöüß;2026-03-08 02:30;infinity";
+        let mut direct = 0;
+        for (&source, text) in types.iter().flat_map(|it| texts.split(';').map(move |t| (it, t))) {
+            let values = [text::parse, text::parse_stored].map(|it| it(source, text, &session));
+            for value in values.iter().flatten() {
+                for &target in &types {
+                    let found = [
+                        assign(value, source, target, "c", &session),
+                        cast(value, source, target, &session),
+                    ];
+                    let expected = [
+                        scalar(value, |it| assign_array(it, source, target, "c", &session)),
+                        scalar(value, |it| cast_array(it, source, target, &session)),
+                    ];
+                    assert_eq!(
+                        format!("{found:?}"),
+                        format!("{expected:?}"),
+                        "{source} to {target}"
+                    );
+                    let cast = Cast { source, target, excess: Excess::Cut, session: &session };
+                    direct += usize::from(matches!(cast.scalar(value), Ok(Some(_))));
+                }
+            }
+        }
+        assert!(direct > 500, "only {direct} values needed no array");
     }
 
     #[test]
