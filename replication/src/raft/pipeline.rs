@@ -6,6 +6,9 @@
 //! bytes, it uses a separate stream, the group's *own stream*. The route changes only when nothing
 //! is in flight, which keeps the requests in order.
 //!
+//! A [congested](super::spares::Ranking::is_congested) follower is the exception. Further appends would
+//! only queue there, so the pipeline waits for a response and then sends their entries together.
+//!
 //! A *commit notice* is an append without entries, which only updates the commit index.
 
 use std::collections::VecDeque;
@@ -30,6 +33,9 @@ use crate::net::{Incoming, NetError, Outgoing};
 /// The maximum number of appends in flight. This is enough for one entry and one commit notice per
 /// millisecond at a round trip of 500 ms.
 const MAX_IN_FLIGHT: usize = 1_024;
+
+/// A congested follower gets no further append while this many entries of small appends are unacknowledged.
+const CONGESTION_WINDOW: usize = 4;
 
 /// A larger append is not timed, and does not make the next one wait for a [slot](super::spares).
 const SMALL_APPEND: usize = 64 << 10;
@@ -71,9 +77,11 @@ pub(super) struct Pipeline<'c, S> {
     connection: &'c Connection,
     input: Option<S>,
     routes: Routes,
-    /// The unanswered requests, with the time at which each small append was sent. Responses arrive in
-    /// request order.
-    in_flight: VecDeque<Option<Moment>>,
+    /// The unanswered requests. Each small append has the time at which it was sent, and its number of
+    /// entries. Responses arrive in request order.
+    in_flight: VecDeque<Option<(Moment, usize)>>,
+    /// The sum of those numbers.
+    unacknowledged: usize,
     /// For a spare, the timer until which no request is taken from `input`. openraft then puts all new
     /// entries into one request.
     slot: Option<BoxFuture<'static, ()>>,
@@ -96,6 +104,7 @@ where
             input: Some(input),
             routes: Routes::default(),
             in_flight: VecDeque::new(),
+            unacknowledged: 0,
             slot: None,
             overflow: None,
             appends: AppendTimes::default(),
@@ -150,16 +159,25 @@ where
     fn on_answer(&mut self, answer: &Answer) {
         let Connection { group, peers, target, .. } = self.connection;
         let sent = self.in_flight.pop_front().flatten();
+        self.unacknowledged -= sent.map_or(0, |(_, entries)| entries);
         if let Ok(Ok(Some(matched))) = answer {
             lock(&group.spares).on_acknowledged(*target, matched.index);
-            if let Some(sent) = sent {
+            if let Some((sent, _)) = sent {
                 lock(&peers.ranking).record(*target, group.env.moment().since(sent));
             }
         }
     }
 
+    fn may_send(&self) -> bool {
+        let Connection { peers, target, .. } = self.connection;
+        self.in_flight.len() < MAX_IN_FLIGHT
+            && self.overflow.is_none()
+            && (self.unacknowledged < CONGESTION_WINDOW
+                || !lock(&peers.ranking).is_congested(*target))
+    }
+
     async fn event(&mut self, silence: &mut BoxFuture<'static, RpcError>) -> Event {
-        let may_send = self.in_flight.len() < MAX_IN_FLIGHT && self.overflow.is_none();
+        let may_send = self.may_send();
         let input = self.input.as_mut().filter(|_| may_send);
         let due = self.notice.as_mut().map(|(_, due)| due);
         let slot = &mut self.slot;
@@ -229,7 +247,9 @@ where
             channel.send(message);
             self.routes.uses_own = false;
             let sent = is_small.then(|| group.env.moment());
-            self.in_flight.push_back(sent);
+            let entries = request.entries.len();
+            self.in_flight.push_back(sent.map(|at| (at, entries)));
+            self.unacknowledged += sent.map_or(0, |_| entries);
             let slot = sent
                 .filter(|_| group.machine.followers_may_lag())
                 .and_then(|now| lock(&group.spares).next_slot(*target, now));

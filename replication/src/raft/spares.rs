@@ -48,6 +48,11 @@ impl Ranking {
         }
     }
 
+    /// Whether a near peer's times vary so much that they are mostly waits for a core or a disk.
+    pub(super) fn is_congested(&self, id: NodeId) -> bool {
+        self.peers.iter().any(|it| it.id == id && it.time <= SLOT && it.deviation > it.time / 4)
+    }
+
     /// Updates the order, and returns it.
     pub(super) fn update(&mut self) -> Vec<NodeId> {
         for place in 1..self.peers.len() {
@@ -128,6 +133,18 @@ mod tests {
         assert_eq!(rank([[1_000, 1_800], [60_000; 2], [800, 1_600]]), nodes([2, 4, 3]));
         assert_eq!(rank([[1_400; 2], [60_000; 2], [1_300; 2]]), nodes([4, 2, 3]));
         assert_eq!(rank([[500, 9_500], [60_000; 2], [6_000; 2]]), nodes([2, 4, 3]));
+    }
+
+    #[test]
+    fn only_a_near_peer_with_varying_times_is_congested() {
+        let (mut ranking, peer) = (Ranking::default(), NodeId::new(2));
+        let phases = [[900, 1_100], [500, 4_000], [20_000, 90_000], [500, 4_000], [4_000; 2]];
+        let found = phases.map(|micros| {
+            (0..60)
+                .for_each(|round| ranking.record(peer, Duration::from_micros(micros[round % 2])));
+            ranking.is_congested(peer)
+        });
+        assert_eq!(found, [false, true, false, true, false]);
     }
 
     #[test]

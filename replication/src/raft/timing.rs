@@ -16,6 +16,10 @@ pub(crate) const OPENRAFT_LEASE: Duration = Duration::from_hours(24);
 /// lease longer.
 pub(crate) const SHORTEST_LEASE: Duration = Duration::from_secs(1);
 
+/// A log is compacted after this many entries. Each compaction flushes the data file, which rewrites a page
+/// for almost every changed row, so a count that is reached before the memtable is full is expensive.
+const LOG_KEEP: u64 = 50_000;
+
 /// The timeouts of all groups of a cluster.
 ///
 /// openraft uses three quarters of the heartbeat interval as the deadline of an append. The
@@ -47,7 +51,7 @@ impl Timing {
             election_min: heartbeat * 3,
             election_max: heartbeat * 6,
             lease: (heartbeat * 3).max(SHORTEST_LEASE),
-            log_keep: 5_000,
+            log_keep: LOG_KEEP,
         }
     }
 

@@ -6,7 +6,9 @@ use serde::de::DeserializeOwned;
 use super::error::{Result, TxnError};
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
-    postcard::to_stdvec(value).map_err(|error| TxnError::Internal(error.to_string()))
+    // An empty vector would be reallocated five times for a typical entry.
+    postcard::to_extend(value, Vec::with_capacity(128))
+        .map_err(|error| TxnError::Internal(error.to_string()))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {

@@ -307,6 +307,11 @@ impl Cluster {
         self.lock()[&number].storage.data.commit(batch).expect("written");
     }
 
+    /// The last entry that a node has purged from a tablet's log.
+    pub fn purged(&self, number: u64, tablet: TabletId) -> Option<u64> {
+        self.nodes.lock().unwrap()[&number].storage.logs.purged(tablet)
+    }
+
     /// Between two nodes.
     pub fn round_trip(&self, a: u64, b: u64) -> Duration {
         self.topology.round_trip(self.region(a), self.region(b))

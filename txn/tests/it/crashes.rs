@@ -94,7 +94,7 @@ fn acknowledged_writes_survive_the_whole_cluster() {
 #[test]
 #[ignore = "long: .ci/full runs it"]
 fn a_node_that_missed_much_catches_up() {
-    run(5, "local", Duration::ZERO, |cluster| async move {
+    run_setup(Setup { seed: 5, log_keep: Some(5_000), ..Setup::default() }, |cluster| async move {
         cluster.create_tablet(1).await;
         cluster.crash(3, 0).await;
         let node = cluster.node(1);
@@ -105,6 +105,7 @@ fn a_node_that_missed_much_catches_up() {
             });
             futures::future::join_all(writes).await;
         }
+        assert!(cluster.purged(1, TabletId::new(2)) > Some(1_000));
         cluster.restart(3).await;
         node.env().sleep(Duration::from_secs(10)).await;
         let status = |tablets: Vec<meridian_txn::TabletStatus>| {

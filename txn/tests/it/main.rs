@@ -2,6 +2,7 @@
 
 mod autosplit;
 mod bank;
+mod batching;
 mod calvin;
 mod chaos;
 mod checks;
