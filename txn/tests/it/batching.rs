@@ -6,7 +6,7 @@ use futures::future::{join, join_all};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::EnvironmentExt;
 
-use crate::cluster::{Cluster, insert, run};
+use crate::cluster::{Cluster, Setup, insert, run, run_setup};
 
 const WRITES: u32 = 600;
 const INTERVAL: Duration = Duration::from_micros(100);
@@ -48,9 +48,9 @@ fn only_a_congested_follower_gets_its_entries_in_batches() {
     });
 }
 
-#[test]
-fn thousands_of_small_entries_cause_no_compaction() {
-    run(1, "local", Duration::ZERO, |cluster| async move {
+/// Whether the leader compacts its log during 5,500 small writes.
+fn compacts(log_keep: Option<u64>) -> bool {
+    run_setup(Setup { log_keep, ..Setup::default() }, |cluster| async move {
         cluster.create_tablet(1).await;
         let (node, purged) = (cluster.node(1), || cluster.purged(1, TabletId::new(2)));
         let before = purged();
@@ -58,6 +58,12 @@ fn thousands_of_small_entries_cause_no_compaction() {
             let writes = (0..100).map(|number| node.write(insert(round * 100 + number, "x")));
             assert!(join_all(writes).await.iter().all(Result::is_ok));
         }
-        assert_eq!(purged(), before);
-    });
+        node.env().sleep(Duration::from_secs(1)).await;
+        purged() != before
+    })
+}
+
+#[test]
+fn by_default_thousands_of_small_entries_cause_no_compaction() {
+    assert_eq!([None, Some(5_000)].map(compacts), [false, true]);
 }

@@ -105,6 +105,8 @@ fn a_node_that_missed_much_catches_up() {
             });
             futures::future::join_all(writes).await;
         }
+        // openraft postpones a purge while it is trying to send those entries.
+        node.env().sleep(Duration::from_secs(5)).await;
         assert!(cluster.purged(1, TabletId::new(2)) > Some(1_000));
         cluster.restart(3).await;
         node.env().sleep(Duration::from_secs(10)).await;
