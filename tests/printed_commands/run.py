@@ -129,10 +129,8 @@ def run_page(page: str, folder: Path, cleanup: ExitStack) -> None:
             case ["cargo", *_] if BINARY:
                 print("skipped")
             case ["cargo", *_] as words:
-                words = [ROOT.as_uri() if word == "URL" else word for word in words]
-                subprocess.run(
-                    words, check=True, env=os.environ | {"CARGO_INSTALL_ROOT": str(folder)}
-                )
+                environment = os.environ | {"CARGO_INSTALL_ROOT": str(folder)}
+                subprocess.run(words, cwd=ROOT, check=True, env=environment)
             case ["meridian", *arguments]:
                 subprocess.run(
                     [BINARY or f"{folder}/bin/meridian", *arguments], cwd=folder, check=True
