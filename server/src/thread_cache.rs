@@ -18,8 +18,9 @@ use mimalloc::MiMalloc;
 const ALIGN: usize = 16;
 /// The size of the largest cached blocks.
 const LARGEST: usize = 16 << 10;
-/// A list takes no further block once it holds this many bytes.
+/// A list takes no further block once it holds this many bytes, or this many blocks.
 const LIST_BYTES: usize = 24 << 10;
+const LIST_BLOCKS: usize = 120;
 const CLASSES: usize = Class::of_size(LARGEST).index + 1;
 
 /// A size class. There are four for each power of two, as in mimalloc, so rounding wastes nothing more.
@@ -51,22 +52,23 @@ impl Class {
     }
 }
 
-/// The free blocks of one class. Each begins with the address of the next, or null.
+/// The free blocks of one class. An array holds their addresses, because reading a link from a block
+/// would often miss the processor's cache.
 struct List {
-    first: Cell<*mut u8>,
-    bytes: Cell<usize>,
+    length: Cell<usize>,
+    blocks: [Cell<*mut u8>; LIST_BLOCKS],
 }
 
 impl List {
+    const fn new() -> Self {
+        Self { length: Cell::new(0), blocks: [const { Cell::new(ptr::null_mut()) }; LIST_BLOCKS] }
+    }
+
     #[inline]
-    fn pop(&self, class: Class) -> Option<*mut u8> {
-        let block = Some(self.first.get()).filter(|it| !it.is_null())?;
-        // SAFETY: the list owns the block, and `push` has written the address.
-        let next = unsafe { block.cast::<*mut u8>().read_unaligned() };
-        self.first.set(next);
-        prefetch(next);
-        self.bytes.set(self.bytes.get() - class.size);
-        Some(block)
+    fn pop(&self) -> Option<*mut u8> {
+        let last = self.length.get().checked_sub(1)?;
+        self.length.set(last);
+        self.blocks.get(last).map(Cell::get)
     }
 
     /// Returns false if the list is full.
@@ -75,26 +77,14 @@ impl List {
     /// The caller must give up a block that mimalloc has allocated with the layout of this list's class.
     #[inline]
     unsafe fn push(&self, block: *mut u8, class: Class) -> bool {
-        let has_room = self.bytes.get() < LIST_BYTES;
+        let length = self.length.get();
+        let has_room = length < LIST_BLOCKS && length * class.size < LIST_BYTES;
         if has_room {
-            // SAFETY: the block is unused, and large enough for an address.
-            unsafe { block.cast::<*mut u8>().write_unaligned(self.first.replace(block)) };
-            self.bytes.set(self.bytes.get() + class.size);
+            self.blocks[length].set(block);
+            self.length.set(length + 1);
         }
         has_room
     }
-}
-
-/// Starts to load a block into the processor's cache, so that the next `pop` need not wait for it.
-#[inline]
-fn prefetch(block: *mut u8) {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: every such processor has the instruction, which accepts any address.
-    unsafe {
-        std::arch::x86_64::_mm_prefetch(block.cast(), std::arch::x86_64::_MM_HINT_T0);
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = block;
 }
 
 struct Lists([List; CLASSES]);
@@ -103,7 +93,7 @@ impl Drop for Lists {
     fn drop(&mut self) {
         let mut class = Class::of_size(1);
         while let Some(list) = self.0.get(class.index) {
-            while let Some(block) = list.pop(class) {
+            while let Some(block) = list.pop() {
                 // SAFETY: `push` requires that mimalloc has allocated it with this layout.
                 unsafe { MiMalloc.dealloc(block, class.layout()) };
             }
@@ -113,8 +103,7 @@ impl Drop for Lists {
 }
 
 thread_local! {
-    static LISTS: Lists =
-        const { Lists([const { List { first: Cell::new(ptr::null_mut()), bytes: Cell::new(0) } }; CLASSES]) };
+    static LISTS: Lists = const { Lists([const { List::new() }; CLASSES]) };
 }
 
 /// mimalloc behind the caches. Once a thread has dropped its cache, it uses mimalloc directly.
@@ -133,8 +122,7 @@ unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let class = Class::of(layout);
-        let cached =
-            class.and_then(|class| LISTS.try_with(|it| it.0[class.index].pop(class)).ok()?);
+        let cached = class.and_then(|class| LISTS.try_with(|it| it.0[class.index].pop()).ok()?);
         // SAFETY: neither layout is empty.
         cached.unwrap_or_else(|| unsafe { MiMalloc.alloc(class.map_or(layout, Class::layout)) })
     }
@@ -235,8 +223,15 @@ mod tests {
                 blocks.into_iter().for_each(|block| ALLOCATOR.dealloc(block, layout(size, 1)));
             }
         }
-        let kept: usize = LISTS.with(|lists| lists.0.iter().map(|list| list.bytes.get()).sum());
-        assert!((CLASSES * LIST_BYTES..1 << 20).contains(&kept), "{kept}");
+        let mut classes: Vec<_> = (1..=LARGEST).map(Class::of_size).collect();
+        classes.dedup();
+        let mut kept = 0;
+        for Class { index, size } in classes {
+            let blocks = LISTS.with(|lists| lists.0[index].length.get());
+            assert_eq!(blocks, LIST_BYTES.div_ceil(size).min(LIST_BLOCKS), "of {size} bytes");
+            kept += blocks * size;
+        }
+        assert!(kept < 1 << 20, "{kept}");
     }
 
     #[test]
