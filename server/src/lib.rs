@@ -10,6 +10,8 @@ mod concurrency_args;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub mod huge_pages;
 mod parallel;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub mod scheduling;
 mod table;
 pub mod thread_cache;
 

@@ -116,6 +116,8 @@ fn run_start(
     concurrency.apply(&mut options.concurrency).map_err(|why| Failure::new(why, None::<String>))?;
     (options.join, options.clock_offset) =
         (args.join.as_ref().map(ToString::to_string), clock_offset);
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    meridian_server::scheduling::disable_wakeup_preemption();
     serve(|computing| start::run_with(config, options, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }

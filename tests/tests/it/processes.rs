@@ -62,6 +62,23 @@ async fn caught_up(client: &Client, replicas: i64) {
     .await;
 }
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[tokio::test(flavor = "multi_thread")]
+async fn no_thread_of_a_node_has_the_default_scheduling_policy() {
+    let cluster = Processes::start(1).await;
+    let pid = std::fs::read_to_string(cluster.data(1).join("lock")).unwrap();
+    let threads: Vec<_> = std::fs::read_dir(format!("/proc/{}/task", pid.trim()))
+        .unwrap()
+        .filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok())
+        .collect();
+    assert!(threads.iter().any(|stat| stat.contains("(log writer)")), "{threads:?}");
+    for stat in threads {
+        // The policy is field 41, and field 3 follows the name.
+        let policy = stat.rsplit(')').next().unwrap().split_whitespace().nth(41 - 3).unwrap();
+        assert_ne!(policy, "0", "{stat}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn three_processes_survive_kill_9_of_one_and_of_all() {
     let mut cluster = Processes::start(3).await;
