@@ -37,8 +37,11 @@ pub(super) async fn look(
     changes: &mut Changes,
     cascade: bool,
 ) -> Result<(), QueryError> {
-    let (table, has_parent) = (place.table.id, place.table.interleaved.is_some());
-    let added: Vec<Vec<u8>> = changes.added(table).take_while(|_| has_parent).cloned().collect();
+    let table = place.table.id;
+    let added: Vec<Vec<u8>> = match place.table.interleaved {
+        Some(_) => changes.added(table).cloned().collect(),
+        None => Vec::new(),
+    };
     let gone: Vec<Vec<u8>> = changes.gone(table).cloned().collect();
     place.look_at(&added, &gone, cascade, changes).await
 }
