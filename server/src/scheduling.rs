@@ -33,11 +33,11 @@ mod tests {
 
     #[test]
     fn the_operators_policy_is_kept() {
-        let node = thread::spawn(|| {
+        let node = thread::Builder::new().spawn(|| {
             set_policy(libc::SCHED_IDLE);
             disable_wakeup_preemption();
             policy()
         });
-        assert_eq!(node.join().unwrap(), libc::SCHED_IDLE);
+        assert_eq!(node.unwrap().join().unwrap(), libc::SCHED_IDLE);
     }
 }
