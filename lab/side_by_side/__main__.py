@@ -106,8 +106,11 @@ def run_system(
             if name != "etcd" and not group[0].is_load:
                 group[0].load(cluster)
             for row in group:
-                if name.startswith("Meridian") and not row.is_load:
+                if name.startswith("Meridian"):
                     time.sleep(max(balanced_at - time.monotonic(), 0))
+                if row.is_load:
+                    # Its tables get as much time as those of an untimed load.
+                    balanced_at = time.monotonic() + BALANCED_AFTER_SECONDS
                 drive = row.drive_etcd if name == "etcd" and row.drive_etcd else row.drive
                 sample = measure(cluster, drive)
                 samples.append((row.name, sample))
