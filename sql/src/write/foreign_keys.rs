@@ -112,7 +112,7 @@ async fn lock_referenced(
     keys: &[Vec<u8>],
 ) -> Result<Vec<bool>, QueryError> {
     let Some(snapshot) = work.execution.snapshot.filter(|it| it.is_repeatable) else {
-        return Ok(work.get(keys, RowLock::KeyShare).await?.iter().map(Option::is_some).collect());
+        return work.lock_keys(keys).await;
     };
     let under = Under::new(work.txn, Modes::default(), work.execution.wait);
     let mut request = row_versions::request(relation, snapshot.at, RowLock::KeyShare.into());

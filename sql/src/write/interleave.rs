@@ -12,7 +12,6 @@ use meridian_sql_catalog::{CatalogSnapshot, OnDelete, TableInfo, codec};
 use meridian_sql_types::row::RowCodec;
 use meridian_sql_types::{SessionFormat, SqlError};
 use meridian_storage::KeyRange;
-use meridian_txn::RowLock;
 
 use super::changes::Changes;
 use super::triggers::Firing;
@@ -80,8 +79,8 @@ impl Place<'_> {
         }
         let above: Vec<_> = above.into_iter().collect();
         for keys in above.chunks(LOOKUPS) {
-            for (key, row) in keys.iter().zip(self.work.get(keys, RowLock::KeyShare).await?) {
-                if row.is_none() {
+            for (key, exists) in keys.iter().zip(self.work.lock_keys(keys).await?) {
+                if !exists {
                     return Err(self.missing(&codec, key).into());
                 }
             }

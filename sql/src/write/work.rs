@@ -191,6 +191,23 @@ impl<'w> Work<'w> {
         Ok(rows)
     }
 
+    /// Keeps other transactions from deleting rows, and returns which of the keys have one.
+    pub(super) async fn lock_keys(&self, keys: &[Vec<u8>]) -> Result<Vec<bool>, QueryError> {
+        let Some(txn) = self.txn.in_cluster() else {
+            return Ok(self
+                .get(keys, RowLock::KeyShare)
+                .await?
+                .iter()
+                .map(Option::is_some)
+                .collect());
+        };
+        let mut exists = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(LOOKUPS) {
+            exists.extend(Box::pin(txn.lock_keys(keys, self.execution.wait)).await?);
+        }
+        Ok(exists)
+    }
+
     /// Locks the rows that a table has under these keys at `at`, and returns their current versions.
     pub(super) async fn lock_rows(
         &self,

@@ -164,6 +164,11 @@ fn transactions_conflict_by_row_lock_mode_and_by_column() {
 }
 
 #[test]
+fn a_referenced_row_is_locked_once_and_until_the_lock_is_undone() {
+    run_file("referenced_rows");
+}
+
+#[test]
 fn weaker_levels_behave_as_in_postgresql() {
     run_file("isolation");
 }

@@ -58,6 +58,11 @@ impl Locking {
         }
     }
 
+    /// Whether a grant means that locks are held. Otherwise the request reads a snapshot.
+    pub(super) fn takes_locks(&self) -> bool {
+        self.snapshot.is_none()
+    }
+
     fn now(&self) -> Moment {
         self.request.txn.env.moment()
     }
@@ -194,6 +199,7 @@ impl Transaction {
     pub fn unlock_since(&self, first: LockSavepoint) {
         let end = self.lock_savepoint();
         self.state().early.on_undo();
+        self.state().locked_keys.clear();
         let forget = |it: &mut Restorable| it.locks.retain(|it| it.savepoint < first);
         let keeps_reads = self.state().restorable.as_mut().map(forget).is_none();
         self.concurrency().unlock(self, first..end, keeps_reads);

@@ -17,6 +17,7 @@
 mod catalog;
 mod commit;
 pub(crate) mod early_chunks;
+mod key_locks;
 mod leased;
 pub(crate) mod locking;
 mod mechanisms;

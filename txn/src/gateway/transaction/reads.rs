@@ -88,6 +88,9 @@ impl Transaction {
                 let mut locking = self.request_locks(tablet, mode, wait)?;
                 locking.cover(keys.iter().map(|key| KeyRange::point(key.clone())));
                 let rows: Vec<Option<Row>> = ask_locked(self, &locking, request).await?;
+                if mode == RowLock::KeyShare.into() && locking.takes_locks() {
+                    self.state().locked_keys.add(&rows);
+                }
                 Ok((keys, rows))
             });
             for read in join_all(reads).await {

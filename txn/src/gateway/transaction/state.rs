@@ -11,7 +11,7 @@ use tokio::sync::{oneshot, watch};
 use super::early_chunks::EarlyChunks;
 use crate::api::{
     CatalogDependency, Columns, CommitKind, CommitReport, Leased, LockMode, LockSavepoint,
-    Mechanisms, Protocol, WriteBuffer,
+    Mechanisms, Protocol, Row, WriteBuffer,
 };
 use crate::sync::lock;
 use crate::tablets::protected_timestamps::Reading;
@@ -64,6 +64,7 @@ pub(crate) struct State {
     /// The savepoint that new locks belong to.
     pub(super) savepoint: LockSavepoint,
     pub(super) restorable: Option<Restorable>,
+    pub(super) locked_keys: LockedKeys,
     /// Whether a conflict with a known cause has occurred.
     pub(super) has_conflict: bool,
     /// See `Transaction::use_protocol`.
@@ -88,6 +89,30 @@ pub(crate) struct GrantedLocks {
     pub(crate) savepoint: LockSavepoint,
     /// The rows must not have changed since this timestamp.
     pub(crate) at: Timestamp,
+}
+
+/// How many locked keys a transaction remembers.
+const MAX_LOCKED_KEYS: usize = 256;
+
+/// Keys of committed rows on which the transaction holds a FOR KEY SHARE lock.
+#[derive(Debug, Default)]
+pub(super) struct LockedKeys(BTreeSet<Vec<u8>>);
+
+impl LockedKeys {
+    pub(super) fn add(&mut self, rows: &[Option<Row>]) {
+        if self.0.len() + rows.len() > MAX_LOCKED_KEYS {
+            self.clear();
+        }
+        self.0.extend(rows.iter().flatten().take(MAX_LOCKED_KEYS).map(|row| row.key.clone()));
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.0.contains(key)
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
 }
 
 /// The state of a transaction that restores lost locks.
