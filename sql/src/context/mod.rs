@@ -216,6 +216,7 @@ fn session_state(
     is_deterministic: bool,
     zone: String,
 ) -> SessionState {
+    resources.counts().session_states += 1;
     let mut state = resources.base.clone();
     for function in postgres.functions() {
         register(&mut state, function);

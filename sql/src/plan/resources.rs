@@ -75,6 +75,8 @@ pub struct PlanningCounts {
     pub physical_plans: u64,
     /// Row expressions that need a batch of one row for one of their operators.
     pub batch_expressions: u64,
+    /// Copies of DataFusion's state that were made for sessions.
+    pub session_states: u64,
 }
 
 impl fmt::Debug for Resources {

@@ -13,6 +13,7 @@ use meridian_sql_parser::walk::{WalkMut, visit_expressions_mut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError};
 
+use super::cache::{CacheKey, Cached};
 use super::{Scope, domains, function_calls, row_casts};
 use crate::expr::Routine;
 use crate::expr::routine::{CURRENT_SETTING, USER_FUNCTION};
@@ -45,6 +46,11 @@ pub(crate) fn type_named(
     user_type(catalog, path, data_type)
         .map_or_else(|| PgType::from_sql(data_type), |own| Ok(own.pg_type()))
 }
+
+/// Whether the function of a name needs the session.
+struct NeedsSession(bool);
+
+impl Cached for NeedsSession {}
 
 impl Scope {
     pub(crate) fn user_type(&self, data_type: &DataType) -> Option<&TypeInfo> {
@@ -122,7 +128,12 @@ impl Scope {
                 == self.resources.base.scalar_functions().get(&name)
         };
         called_functions(syntax).iter().any(|name| {
-            self.routine_named(name).is_some() || !built_in_name(name).is_some_and(is_common)
+            // The lookups build DataFusion's state, which a forwarded statement otherwise does not need.
+            let found = self.cached(CacheKey::new(self, name.to_string(), Vec::new()), || {
+                let is_routine = self.routine_named(name).is_some();
+                Ok(NeedsSession(is_routine || !built_in_name(name).is_some_and(is_common)))
+            });
+            found.map_or(true, |it| it.0)
         })
     }
 

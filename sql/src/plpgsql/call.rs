@@ -281,7 +281,7 @@ pub(super) async fn attempt(
     let scope = executor.context().scope();
     let arguments = arguments(&scope, &procedure, call)?;
     if executor.is_guest()
-        && (!program.is_portable(&scope)
+        && (!program.is_portable(&scope, procedure.id)
             || arguments.iter().any(|(it, _)| scope.needs_session(it.as_ref())))
     {
         return Err(needs_gateway());

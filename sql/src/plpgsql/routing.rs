@@ -19,6 +19,7 @@ use super::program::{Action, Over, Part, Program, Query, Sql, Step, Use, What};
 use super::{Executor, compiled, named};
 use crate::bind::defaults::default_of;
 use crate::bind::{RowRules, Unbound};
+use crate::plan::cache::{CacheKey, Cached};
 use crate::plan::scalar::Evaluator;
 use crate::plan::supplied::Supplies;
 use crate::plan::{Parameters, Scope};
@@ -63,7 +64,7 @@ pub(crate) async fn route(
             Some(_) => majority -= 1,
         }
     }
-    first.filter(|_| majority > 0 && program.is_portable(&scope))
+    first.filter(|_| majority > 0 && program.is_portable(&scope, procedure.id))
 }
 
 /// The tablets that a statement reads. Those of a global table are near every node.
@@ -85,10 +86,17 @@ async fn predicted(
     tablets.iter().any(|it| !it.placement.is_global()).then_some(tablets)
 }
 
+struct IsPortable(bool);
+
+impl Cached for IsPortable {}
+
 impl Program {
-    /// Whether it has the same effect in another session with the same role and settings.
-    pub(super) fn is_portable(&self, scope: &Scope) -> bool {
-        !self.needs_session && self.relations.iter().all(|name| is_portable(scope, name))
+    /// Whether the procedure with this program and id has the same effect in another session with the same
+    /// role and settings.
+    pub(super) fn is_portable(&self, scope: &Scope, id: u64) -> bool {
+        let check = || Ok(IsPortable(self.relations.iter().all(|name| is_portable(scope, name))));
+        !self.needs_session
+            && scope.cached(CacheKey::of_object(scope, id), check).is_ok_and(|it| it.0)
     }
 }
 

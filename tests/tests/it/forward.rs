@@ -273,6 +273,20 @@ fn a_call_runs_at_the_leader_of_its_rows() {
 }
 
 #[test]
+fn a_repeated_call_plans_nothing_at_the_leader_even_if_an_argument_calls_a_function() {
+    run(|cluster, _| async move {
+        let (mut client, leader) = (session(&cluster, GATEWAY), cluster.engine(LEADER).unwrap());
+        let mut counts = vec![leader.planning_counts()];
+        for _ in 0..2 {
+            ok(&mut client, "CALL bump(1, length(gen_random_uuid()::text) - 35)").await;
+            counts.push(leader.planning_counts());
+        }
+        assert!(counts[0].session_states < counts[1].session_states, "it was not forwarded");
+        assert_eq!(counts[1], counts[2]);
+    });
+}
+
+#[test]
 fn a_call_that_needs_its_session_stays_there_even_if_it_was_just_replaced() {
     run(|cluster, _| async move {
         let (mut client, mut near) = (session(&cluster, GATEWAY), session(&cluster, LEADER));
