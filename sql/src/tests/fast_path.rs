@@ -262,6 +262,46 @@ fn the_first_rows_in_key_order_are_read_without_a_sort() {
 }
 
 #[test]
+fn a_scan_replaces_a_sort_only_if_its_key_gives_the_order() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table t (a int, k int, v int, primary key (a, k)); create index on t (v, k)").await;
+        bench
+            .ok("insert into t select n % 3, n, nullif(n * 7 % 4, 2) from generate_series(1, 12) n")
+            .await;
+        let terms =
+            ["a", "a desc", "k", "k desc", "k nulls first", "v", "v desc", "v nulls first", "-k"];
+        let mut unsorted = Vec::new();
+        for filter in ["true", "a = 1", "v = 1"] {
+            for (first, second) in terms.iter().flat_map(|it| terms.map(|other| (*it, other))) {
+                let [x, y] = [first, second].map(|it| it.split(' ').next().expect("a word"));
+                let query = |from| {
+                    format!(
+                        "select {x} as x, {y} as y from {from} where {filter} order by {first}, {second} limit 3"
+                    )
+                };
+                let expected = bench
+                    .ok(&format!("with m as materialized (select * from t) {}", query("m")))
+                    .await;
+                bench.tablets.take_fragments();
+                assert_eq!(bench.ok(&query("t")).await, expected, "{}", query("t"));
+                if bench.tablets.take_fragments().iter().any(|it| it.limit.is_some()) {
+                    unsorted.push((filter, first, second));
+                }
+            }
+        }
+        for case in [
+            ("true", "a", "k"),
+            ("true", "a", "k nulls first"),
+            ("true", "a", "a desc"),
+            ("true", "v", "k"),
+            ("a = 1", "k desc", "a"),
+        ] {
+            assert!(unsorted.contains(&case), "{case:?}");
+        }
+    });
+}
+
+#[test]
 fn a_sort_with_a_limit_holds_few_rows() {
     with_bench(|mut bench| async move {
         bench.ok("create table t (a int, k int, v int, body text, primary key (a, k))").await;

@@ -14,6 +14,7 @@ pub(crate) mod point;
 pub(crate) mod provider;
 pub(crate) mod ranges;
 mod read_your_writes;
+mod row_order;
 pub(crate) mod sequences;
 
 pub(crate) use access_path::{ReadsAsOf, Ways};

@@ -3,23 +3,17 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
-use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_expr::{
-    AcrossPartitions, ConstExpr, EquivalenceProperties, LexOrdering, Partitioning, PhysicalExpr,
-    PhysicalSortExpr,
-};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_expr::{Partitioning, PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::coop::cooperative;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
 use datafusion::physical_plan::filter_pushdown::{
@@ -37,8 +31,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_types::PgType;
-use meridian_storage::{KeyRange, Order, TabletId};
+use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Timestamp, mutants};
 use meridian_txn::{
     Columns, LockMode, Locking, ReadAt, TabletDescriptor, TxnError, TxnLock, UncertainReads, Wait,
@@ -53,6 +46,7 @@ use super::join_bounds::Bounds;
 use super::provider::locate;
 use super::ranges::narrowed;
 use super::read_your_writes::Own;
+use super::row_order::{equivalences, is_sorted};
 use crate::compute_task;
 use crate::error_mapping::{ReadError, row_is_locked};
 use crate::tablets::fragment::partial_aggregate::Partial;
@@ -88,7 +82,8 @@ pub(crate) struct ScanExec {
     paths: Paths,
     tablets: Arc<dyn Tablets>,
     schema: SchemaRef,
-    properties: Arc<PlanProperties>,
+    /// Only DataFusion's planner asks for them; a row plan does not.
+    properties: OnceLock<Arc<PlanProperties>>,
     metrics: ExecutionPlanMetricsSet,
     visits: Visits,
     /// What a join will ask for.
@@ -109,19 +104,11 @@ pub(crate) struct ScanLog {
 
 impl ScanExec {
     pub(super) fn new(scan: Scan, paths: Paths, tablets: Arc<dyn Tablets>) -> Self {
-        let (schema, equivalences) = match &scan.partial {
-            None => Self::rows(&scan, &paths),
-            Some(partial) => (partial.schema(), EquivalenceProperties::new(partial.schema())),
+        let schema = match &scan.partial {
+            None => codec::projected_schema(&scan.table, &scan.projection),
+            Some(partial) => partial.schema(),
         };
-        let properties = PlanProperties::new(
-            equivalences,
-            Partitioning::UnknownPartitioning(1),
-            EmissionType::Incremental,
-            Boundedness::Bounded,
-        )
-        .with_scheduling_type(SchedulingType::Cooperative);
-        let metrics = ExecutionPlanMetricsSet::new();
-        let (properties, visits) = (Arc::new(properties), Visits::default());
+        let (properties, metrics, visits) = Default::default();
         let joined = Joined::default();
         Self {
             scan,
@@ -135,23 +122,6 @@ impl ScanExec {
             extremes: None,
             probes: None,
         }
-    }
-
-    /// The rows' columns, and what is known of their order.
-    fn rows(scan: &Scan, paths: &Paths) -> (SchemaRef, EquivalenceProperties) {
-        let schema = codec::projected_schema(&scan.table, &scan.projection);
-        let mut equivalences = EquivalenceProperties::new(Arc::clone(&schema));
-        if let Some(ordering) = LexOrdering::new(ordering(scan, paths.best.as_ref())) {
-            equivalences.add_ordering(ordering);
-        }
-        let constants = scan.projection.iter().enumerate().filter_map(|(place, &position)| {
-            let name = &scan.table.columns[position].name;
-            let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(name, place));
-            is_fixed(scan, name).then(|| ConstExpr::new(column, AcrossPartitions::default()))
-        });
-        // Fails only for expressions that aren't columns.
-        let _ = equivalences.add_constants(constants.collect::<Vec<_>>());
-        (schema, equivalences)
     }
 
     /// The same scan, which returns a partial aggregate in place of its rows.
@@ -231,8 +201,8 @@ impl ScanExec {
         let (metrics, visits) = (self.metrics.clone(), Arc::clone(&self.visits));
         let found =
             Arc::new(Self { metrics, visits, ..found }.probing(self.extremes.clone(), &known));
-        Ok(match self.properties.output_ordering() {
-            Some(order) if !found.properties.eq_properties.ordering_satisfy(order.clone())? => {
+        Ok(match self.properties().output_ordering() {
+            Some(order) if !found.properties().eq_properties.ordering_satisfy(order.clone())? => {
                 Arc::new(SortExec::new(order.clone(), found))
             }
             _ => found,
@@ -294,10 +264,9 @@ impl ScanExec {
             return Ok(None);
         }
         for reverse in [self.scan.reverse, !self.scan.reverse] {
-            let paths = Paths { best: path.cloned(), ..self.paths.clone() };
-            let candidate = self.with(paths, |scan| scan.reverse = reverse);
-            if candidate.properties.eq_properties.ordering_satisfy(order.iter().cloned())? {
-                return Ok(Some(candidate));
+            if is_sorted(&self.scan, path, reverse, &self.schema, order)? {
+                let paths = Paths { best: path.cloned(), ..self.paths.clone() };
+                return Ok(Some(self.with(paths, |scan| scan.reverse = reverse)));
             }
         }
         Ok(None)
@@ -324,46 +293,6 @@ impl ScanExec {
         }
         Ok(None)
     }
-}
-
-/// The order of the rows: by the columns of the key that they are read by, as far as they are all in the
-/// projection. A column whose encoded order isn't Arrow's ends it.
-fn ordering(scan: &Scan, path: Option<&Path>) -> Vec<PhysicalSortExpr> {
-    let key = path.map_or(&scan.table, |path| &path.index);
-    let mut ordering = Vec::new();
-    for (place, column) in key.key_columns().enumerate() {
-        let descending = scan.reverse != (key.key_order(place) == Order::Desc);
-        let options = SortOptions { descending, nulls_first: descending };
-        let fixed = is_fixed(scan, &column.name);
-        let in_projection =
-            scan.projection.iter().position(|&p| scan.table.columns[p].id == column.id);
-        let Some(place) = in_projection else {
-            // Where all rows have the same value, the order is that of the columns behind.
-            if fixed {
-                continue;
-            }
-            break;
-        };
-        if matches!(column.pg_type, PgType::Interval | PgType::UnboundedNumeric) {
-            break;
-        }
-        let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(&column.name, place));
-        ordering.push(PhysicalSortExpr::new(column, options));
-    }
-    ordering
-}
-
-/// Whether the filters let only one value of the column pass.
-fn is_fixed(scan: &Scan, name: &str) -> bool {
-    let fixes = |filter: &Expr| match filter {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
-            matches!((left.as_ref(), right.as_ref()),
-                (Expr::Column(c), Expr::Literal(..)) | (Expr::Literal(..), Expr::Column(c))
-                    if c.name == name)
-        }
-        _ => false,
-    };
-    scan.filters.iter().flat_map(split_conjunction).any(fixes)
 }
 
 /// How many parts are opened at once. Each leader then filters its rows and sends what its stream
@@ -645,7 +574,15 @@ impl ExecutionPlan for ScanExec {
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
-        &self.properties
+        self.properties.get_or_init(|| {
+            let properties = PlanProperties::new(
+                equivalences(&self.scan, self.paths.best.as_ref(), self.scan.reverse, &self.schema),
+                Partitioning::UnknownPartitioning(1),
+                EmissionType::Incremental,
+                Boundedness::Bounded,
+            );
+            Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative))
+        })
     }
 
     fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
