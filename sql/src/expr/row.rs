@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, new_empty_array};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Operator};
 use datafusion::physical_expr_common::datum::apply_cmp;
 use futures::future::BoxFuture;
@@ -14,6 +14,9 @@ use meridian_sql_types::error::external;
 use super::inputs::{Input, Inputs};
 use super::kernel::{Kernel, is_ordered};
 use super::routine::{Request, Routine};
+
+/// Each level of a deep expression is tested again, so the test looks only this far down.
+const IMMEDIATE_DEPTH: usize = 6;
 
 /// The values of one row.
 pub(crate) type Row = Vec<ScalarValue>;
@@ -50,6 +53,23 @@ impl RowExpr {
         row: &[ScalarValue],
         inputs: &Inputs,
     ) -> Result<ScalarValue> {
+        if self.is_immediate(IMMEDIATE_DEPTH) {
+            return self.evaluate_immediately(row, inputs);
+        }
+        self.compute(row, inputs).await
+    }
+
+    /// Whether it consists of values and at most `depth` levels of kernels. Those never wait, so no
+    /// future is allocated for them.
+    fn is_immediate(&self, depth: usize) -> bool {
+        match self {
+            Self::Column(_) | Self::Constant(_) | Self::Input(..) => true,
+            Self::Kernel(_, all) => depth > 0 && all.iter().all(|it| it.is_immediate(depth - 1)),
+            _ => false,
+        }
+    }
+
+    fn evaluate_immediately(&self, row: &[ScalarValue], inputs: &Inputs) -> Result<ScalarValue> {
         match self {
             Self::Column(position) => Ok(row[*position].clone()),
             Self::Constant(value) => Ok(value.clone()),
@@ -57,7 +77,14 @@ impl RowExpr {
                 value if value.is_null() => ScalarValue::try_new_null(data_type),
                 value => Ok(value),
             },
-            _ => self.compute(row, inputs).await,
+            Self::Kernel(kernel, operands) => {
+                let mut values = Vec::with_capacity(operands.len());
+                for operand in operands {
+                    values.push(operand.evaluate_immediately(row, inputs)?);
+                }
+                kernel.apply(values)
+            }
+            _ => internal_err!("{self:?} cannot be evaluated immediately"),
         }
     }
 
@@ -84,7 +111,7 @@ impl RowExpr {
         Box::pin(async move {
             match self {
                 Self::Column(_) | Self::Constant(_) | Self::Input(..) => {
-                    self.evaluate(row, inputs).await
+                    self.evaluate_immediately(row, inputs)
                 }
                 Self::Kernel(kernel, operands) => {
                     kernel.apply(evaluate_all(operands, row, inputs).await?)

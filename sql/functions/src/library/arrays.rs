@@ -80,11 +80,12 @@ fn length(call: &Call<'_>) -> Option<usize> {
 
 fn concatenated(one: Value, other: Value) -> Outcome {
     let (depth, other_depth) = (dimensions(&one).len(), dimensions(&other).len());
-    let (Value::List(mut items), Value::List(others)) = (one.clone(), other.clone()) else {
-        return Ok(if one == Value::Null { other } else { one });
+    let (mut items, others) = match (one, other) {
+        (Value::List(items), Value::List(others)) => (items, others),
+        (Value::Null, only) | (only, _) => return Ok(only),
     };
     if items.is_empty() || others.is_empty() {
-        return Ok(if items.is_empty() { other } else { one });
+        return Ok(Value::List(if items.is_empty() { others } else { items }));
     }
     match (depth, other_depth) {
         (one, other) if one == other => items.extend(others),
