@@ -37,6 +37,20 @@ fn parts(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes.split_at(bytes.len().saturating_sub(STAMP))
 }
 
+/// The order of slices. Keys are so short that this is faster than a call of `memcmp`.
+#[inline]
+fn compare_bytes(mut a: &[u8], mut b: &[u8]) -> Ordering {
+    while let (Some((x, a_rest)), Some((y, b_rest))) =
+        (a.split_first_chunk(), b.split_first_chunk())
+    {
+        if x != y {
+            return u64::from_be_bytes(*x).cmp(&u64::from_be_bytes(*y));
+        }
+        (a, b) = (a_rest, b_rest);
+    }
+    a.iter().zip(b).find(|(x, y)| x != y).map_or_else(|| a.len().cmp(&b.len()), |(x, y)| x.cmp(y))
+}
+
 impl redb::Value for RowKey {
     type SelfType<'a> = &'a [u8];
     type AsBytes<'a> = &'a [u8];
@@ -66,7 +80,8 @@ impl redb::Value for RowKey {
 
 impl redb::Key for RowKey {
     fn compare(a: &[u8], b: &[u8]) -> Ordering {
-        parts(a).cmp(&parts(b))
+        let ((a, a_stamp), (b, b_stamp)) = (parts(a), parts(b));
+        compare_bytes(a, b).then_with(|| compare_bytes(a_stamp, b_stamp))
     }
 
     /// The shortest beginning of the right key that lies above the left one, so that the inner
@@ -92,7 +107,9 @@ mod tests {
 
     fn version() -> impl Strategy<Value = (Vec<u8>, u64)> {
         let byte = prop::sample::select(vec![0_u8, 1, 0xff]);
-        (prop::collection::vec(byte, 0..6), prop_oneof![0..3_u64, any::<u64>()])
+        let key = (0..20_usize, prop::collection::vec(byte, 0..6))
+            .prop_map(|(shared, rest)| [vec![1; shared], rest].concat());
+        (key, prop_oneof![0..3_u64, any::<u64>()])
     }
 
     proptest! {
