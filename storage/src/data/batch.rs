@@ -174,6 +174,13 @@ impl WriteBatch {
         self.changes.iter().any(removes)
     }
 
+    pub(super) fn deleted_records(&self) -> impl Iterator<Item = &[u8]> {
+        self.changes.iter().filter_map(|change| match change {
+            Change::DeleteRecord { name } => Some(name.as_slice()),
+            _ => None,
+        })
+    }
+
     /// Applies a batch that [removes no range](Self::removes_range).
     pub(super) fn add_to(&self, memtable: &mut Memtable, deleted: &mut DeletedSpans) {
         for change in &self.changes {

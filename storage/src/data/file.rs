@@ -20,7 +20,7 @@ use super::rowkey::RowKey;
 use super::{DATA_FILE, RECORDS, ROWS, failed};
 use crate::database::{OpenFile, catching_panics};
 use crate::error::StorageError;
-use crate::pages::PagedFile;
+use crate::pages::{PagedFile, reading};
 use crate::range::KeyRange;
 
 /// A batch of this size is written through.
@@ -65,6 +65,16 @@ impl Layers {
             );
         if is_unchanged {
             self.deleted.insert(span);
+        }
+    }
+
+    /// Drops the deletions of records that never left the active memtable. Each commit of several tablets
+    /// would leave one, and scans of records would have to skip them all until the next flush.
+    fn drop_deletions(&mut self, names: &[&[u8]], absent_in: &Arc<Stored>) {
+        if Arc::ptr_eq(&self.stored, absent_in) {
+            for name in names.iter().filter(|name| self.frozen.record(name).is_none()) {
+                self.active.drop_deletion(name);
+            }
         }
     }
 
@@ -140,14 +150,36 @@ impl DataFile {
     pub(super) fn commit(&self, batch: WriteBatch) -> Result<bool, StorageError> {
         let bytes = batch.bytes();
         if bytes < LARGE_BATCH && !batch.removes_range() {
+            let unstored = self.unstored_deletions(&batch);
             let layers = &mut *lock(&self.layers);
             let before = layers.active.bytes();
             if before < MAX_MEMTABLE {
                 batch.add_to(&mut layers.active, &mut layers.deleted);
+                // A batch that is being written through is in no layer, and may hold the records.
+                if let Some((stored, names)) = &unstored
+                    && self.volatile.try_lock().is_ok()
+                {
+                    layers.drop_deletions(names, stored);
+                }
                 return Ok(before < FLUSH_MEMTABLE && layers.active.bytes() >= FLUSH_MEMTABLE);
             }
         }
         self.write_through(&mut std::iter::once(batch))
+    }
+
+    /// The present state of the file, and the records that a batch deletes and that it does not contain.
+    /// The lookups may read from the disk, so the layers are not locked meanwhile.
+    fn unstored_deletions<'b>(
+        &self,
+        batch: &'b WriteBatch,
+    ) -> Option<(Arc<Stored>, Vec<&'b [u8]>)> {
+        batch.deleted_records().next()?;
+        let stored = Arc::clone(&lock(&self.layers).stored);
+        let is_absent = |name: &&[u8]| {
+            reading(|| Ok(stored.records.get(*name).map_err(failed)?.is_none())).unwrap_or(false)
+        };
+        let names = batch.deleted_records().filter(is_absent).collect();
+        Some((stored, names))
     }
 
     /// Writes batches to the file in one transaction. Returns whether a flush should be requested.

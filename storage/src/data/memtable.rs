@@ -71,6 +71,14 @@ impl Memtable {
         self.count(name, value, old);
     }
 
+    /// Removes the deletion of a record that no older layer holds.
+    pub(super) fn drop_deletion(&mut self, name: &[u8]) {
+        if self.record(name) == Some(&None) {
+            self.records.remove(name);
+            self.bytes -= name.len() + ENTRY_OVERHEAD;
+        }
+    }
+
     fn count(&mut self, key: &[u8], new: Option<&[u8]>, old: Option<Value>) {
         let size = |value: Option<&[u8]>| key.len() + value.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;
         self.bytes = self.bytes + size(new) - old.map_or(0, |old| size(old.as_deref()));

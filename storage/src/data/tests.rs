@@ -333,6 +333,34 @@ fn records_are_found_by_prefix() {
 }
 
 #[test]
+fn a_record_that_never_reached_the_file_leaves_no_deletion_in_the_memtable() {
+    in_virtual_time(|env, disk| async move {
+        let store = open(&env, &disk);
+        let change = |name: u16, value: Option<&str>| {
+            let mut batch = WriteBatch::new();
+            match value {
+                Some(value) => batch.put_record(name.to_be_bytes(), value),
+                None => batch.delete_record(name.to_be_bytes()),
+            }
+            store.commit(batch).expect("no fault");
+        };
+        change(0, Some("stored"));
+        flush(&store).await.expect("no fault");
+        for name in 0..1_000 {
+            change(name, Some("recent"));
+            change(name, None);
+        }
+        let (layers, _) = store.shared.file.layers();
+        assert_eq!(layers.memtables().flat_map(|it| it.records(b"")).count(), 1);
+        assert_eq!(
+            layers.memtables().map(memtable::Memtable::bytes).sum::<usize>(),
+            2 + memtable::ENTRY_OVERHEAD
+        );
+        assert_eq!(store.snapshot().expect("readable").records(b"").expect("readable").count(), 0);
+    });
+}
+
+#[test]
 fn an_iterator_outlives_its_snapshot_and_moves_to_another_thread() {
     fn is_send<T: Send + 'static>(_: &T) {}
     in_virtual_time(|env, disk| async move {
