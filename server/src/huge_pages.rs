@@ -1,28 +1,43 @@
-//! Asks Linux to map the program's code with 2 MiB pages.
+//! Asks Linux to map a server's code and heap with 2 MiB pages.
 //!
-//! A statement runs through code on more 4 KiB pages than the processor's TLB holds. The huge pages belong
-//! to the page cache, so all servers on a machine share them. `build.rs` gives the code the alignment that
-//! they need. A kernel or file system without support refuses the request, and nothing changes.
+//! A statement uses code and data on more 4 KiB pages than the processor's TLB holds. A kernel or file
+//! system without support refuses the requests, and nothing changes.
+//!
+//! The huge pages of the code belong to the page cache, so all servers on a machine share them. `build.rs`
+//! gives the code the alignment that they need.
+//!
+//! A huge page of the heap is resident even if most of it is free, which costs a busy node a few hundred
+//! megabytes. Only the allocator's first arena, which has 1 GiB, gets them. mimalloc's own option would
+//! apply to all arenas, and also to the demo and to experiments.
 
 use std::ops::Range;
 
 const HUGE_PAGE: usize = 2 << 20;
 
 /// Returns at once. A thread waits for the kernel, which reads all of the code.
-pub fn request() {
-    // A dev build has several times as much code, and is slow anyway.
-    if !cfg!(debug_assertions) {
-        let _ = std::thread::Builder::new().spawn(collapse_code);
-    }
+pub fn request_for_code() {
+    let collapse = || advise(request_for_code as *const () as usize, libc::MADV_COLLAPSE);
+    let _ = std::thread::Builder::new().spawn(collapse);
 }
 
-fn collapse_code() {
+/// Applies to memory that is first used after the call.
+pub fn request_for_heap() {
+    let block = std::hint::black_box(vec![0_u8]);
+    advise(block.as_ptr().addr(), libc::MADV_HUGEPAGE);
+}
+
+/// Gives the kernel advice on the mapping that contains an address.
+fn advise(address: usize, advice: libc::c_int) {
+    // A dev build has several times as much code, and is slow anyway.
+    if cfg!(debug_assertions) {
+        return;
+    }
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    if let Some(pages) = huge_pages_around(&maps, collapse_code as *const () as usize) {
-        // SAFETY: the range is mapped, and the call changes neither its contents nor its protection.
+    if let Some(pages) = huge_pages_around(&maps, address) {
+        // SAFETY: neither kind of advice changes the contents or the protection of memory.
         #[expect(unsafe_code, reason = "one call of the C library")]
         unsafe {
-            libc::madvise(pages.start as *mut libc::c_void, pages.len(), libc::MADV_COLLAPSE);
+            libc::madvise(pages.start as *mut libc::c_void, pages.len(), advice);
         }
     }
 }

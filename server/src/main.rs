@@ -118,6 +118,8 @@ fn run_start(
         (args.join.as_ref().map(ToString::to_string), clock_offset);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     meridian_server::scheduling::disable_wakeup_preemption();
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    meridian_server::huge_pages::request_for_heap();
     serve(|computing| start::run_with(config, options, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
@@ -204,7 +206,7 @@ fn run_one_real(args: OneArgs) -> Result<(), Failure> {
 /// Runs a server to its end.
 fn serve<T, F: Future<Output = T>>(run: impl FnOnce(Handle) -> F) -> Result<T, Failure> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    meridian_server::huge_pages::request();
+    meridian_server::huge_pages::request_for_code();
     // What queries compute keeps nothing else waiting: neither heartbeats nor other sessions.
     let computing = runtime("query")?;
     let runtime = threads::runtime("node", meridian_sql::STACK)
