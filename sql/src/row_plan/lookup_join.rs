@@ -65,7 +65,7 @@ impl LookupJoin {
         memory: MemoryReservation,
     ) -> Result<Rows> {
         let (filters, tablets) =
-            (self.inner.filters_for(scope, &inputs)?, Arc::clone(&scope.resources.tablets));
+            (self.inner.filters_for(&inputs)?, Arc::clone(&scope.resources.tablets));
         let joined = outer.try_chunks(MAX_RANGES).map_err(|error| error.1).and_then(move |rows| {
             let keyed =
                 rows.into_iter().filter_map(|row| Some((self.key.encode(&row, &inputs)?, row)));

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::{DFSchema, DFSchemaRef, Result};
 use datafusion::logical_expr::expr_rewriter::unnormalize_cols;
 use datafusion::logical_expr::simplify::SimplifyContext;
@@ -34,6 +35,8 @@ pub(super) struct TableRead {
     pub(super) filters: Vec<Expr>,
     /// The columns that the filters can name.
     schema: DFSchemaRef,
+    /// DataFusion's options. Sessions that share the plan have the same, but build them only on demand.
+    options: Arc<ConfigOptions>,
     fetch: Option<usize>,
     key: Option<WholeKey>,
     /// The order that the rows must come in.
@@ -64,6 +67,7 @@ impl TableRead {
                     projection: projection_of(scan),
                     filters,
                     schema,
+                    options: Arc::clone(scope.session.config_options()),
                     fetch: scan.fetch,
                     key,
                     order: None,
@@ -127,7 +131,7 @@ impl TableRead {
             );
             return Ok(Some(Located::Key(scan.await?)));
         }
-        let filters = self.filters_for(scope, inputs)?;
+        let filters = self.filters_for(inputs)?;
         let scan =
             Box::pin(self.provider.read(Some(&self.projection), &filters, self.fetch, scope.past))
                 .await?;
@@ -145,7 +149,7 @@ impl TableRead {
     }
 
     /// The conditions of one execution.
-    pub(super) fn filters_for(&self, scope: &Scope, inputs: &Inputs) -> Result<Vec<Expr>> {
+    pub(super) fn filters_for(&self, inputs: &Inputs) -> Result<Vec<Expr>> {
         let instantiate = |filter: &Expr| {
             let filter = with_inputs(filter.clone(), inputs)?;
             if is_simplified(&filter) {
@@ -153,7 +157,7 @@ impl TableRead {
             }
             let context = SimplifyContext::builder()
                 .with_schema(Arc::clone(&self.schema))
-                .with_config_options(Arc::clone(scope.session.config_options()))
+                .with_config_options(Arc::clone(&self.options))
                 .build();
             Ok(simplify(filter, &context)?.data)
         };
