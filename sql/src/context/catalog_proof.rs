@@ -44,11 +44,12 @@ pub(super) struct CatalogChange {
 impl StatementContext {
     /// Confirms the lookups of a statement before it has an effect or shows a result.
     pub(crate) async fn confirm_catalog(&self) -> Result<(), SqlError> {
+        // A statement that read no rows may have confirmed the same lookups.
+        self.check_not_rewritten()?;
         let position = self.view.reads.position();
         if position == self.view.state().confirmed || self.has_only_session_lookups() {
             return Ok(());
         }
-        self.check_not_rewritten()?;
         self.check_definitions_at_snapshot()?;
         // Otherwise a commit follows, which has the last word.
         let is_final = self.block_txn().is_none();

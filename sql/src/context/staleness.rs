@@ -103,7 +103,7 @@ impl StatementContext {
         self.rewritten_after(at).into_iter().map(|(_, at)| at).fold(at, Timestamp::max)
     }
 
-    /// Refuses a stale read of a table that would wrongly seem empty.
+    /// Refuses a stale read of a rewritten table, whose new tablet has only some of the rows at that time.
     pub(super) fn check_not_rewritten(&self) -> Result<(), SqlError> {
         let Some(Reads::Stale(at)) = self.view.state().reads else { return Ok(()) };
         if !self.rewritten_after(at).iter().any(|(table, _)| self.view.reads.has_object(*table)) {
