@@ -425,8 +425,6 @@ pub(crate) fn limit_memory(
     txn: &dyn Transaction,
 ) -> Result<(), SqlError> {
     let limit = context.max_transaction_size();
-    if txn.size() > limit {
-        return Err(too_large(limit));
-    }
-    txn.spill(limit).map_err(|error| txn_error(&error))
+    txn.spill(limit).map_err(|error| txn_error(&error))?;
+    if txn.size() > limit { Err(too_large(limit)) } else { Ok(()) }
 }
