@@ -92,7 +92,8 @@ impl BinaryReader {
         match self.fields(&mut rest, &mut fields) {
             Ok(Some(())) => {
                 self.start = self.input.len() - rest.0.len();
-                Ok(Some(Record { line: self.rows, text: Vec::new(), fields }))
+                let (text, values) = Default::default();
+                Ok(Some(Record { line: self.rows, text, fields, values }))
             }
             Err(error) => Err(self.at_column(error, fields.len())),
             Ok(None) if all => {

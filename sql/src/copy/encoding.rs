@@ -1,5 +1,7 @@
 //! The character encodings that COPY accepts.
 
+use std::ops::Range;
+
 use meridian_sql_types::{SqlError, SqlState};
 
 /// How text is written.
@@ -46,16 +48,17 @@ impl Encoding {
         }
     }
 
-    /// Text as it came.
-    pub(super) fn decode(self, bytes: Vec<u8>) -> Result<String, SqlError> {
-        if self == Self::Latin1 {
-            return Ok(bytes.into_iter().map(char::from).collect());
+    /// Appends the decoded bytes to `text`, and returns where they are.
+    pub(super) fn decode(self, bytes: &[u8], text: &mut String) -> Result<Range<usize>, SqlError> {
+        let start = text.len();
+        match self {
+            Self::Latin1 => text.extend(bytes.iter().copied().map(char::from)),
+            Self::Utf8 => text.push_str(std::str::from_utf8(bytes).map_err(|error| {
+                let from = &bytes[error.valid_up_to()..];
+                not_utf8(&from[..error.error_len().unwrap_or(from.len())])
+            })?),
         }
-        String::from_utf8(bytes).map_err(|error| {
-            let (reason, bytes) = (error.utf8_error(), error.as_bytes());
-            let from = &bytes[reason.valid_up_to()..];
-            not_utf8(&from[..reason.error_len().unwrap_or(from.len())])
-        })
+        Ok(start..text.len())
     }
 
     /// Text as it is to be sent.

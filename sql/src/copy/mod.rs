@@ -11,6 +11,7 @@ pub(crate) mod writer;
 pub use writer::CopyWriter;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::fold;
@@ -24,7 +25,8 @@ use self::reader::shown;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
     Null,
-    Text(String),
+    /// A part of its record's `values`.
+    Text(Range<usize>),
     Binary(Vec<u8>),
 }
 
@@ -36,9 +38,16 @@ pub(crate) struct Record {
     /// All of it; nothing in the binary format.
     pub(crate) text: Vec<u8>,
     pub(crate) fields: Vec<Field>,
+    /// The text of all fields, without quotes and escapes. A field needs no allocation of its own.
+    pub(crate) values: String,
 }
 
 impl Record {
+    /// The text of a field, unless it is NULL or binary.
+    fn text_of(&self, field: &Field) -> Option<&str> {
+        if let Field::Text(part) = field { self.values.get(part.clone()) } else { None }
+    }
+
     pub(crate) fn size(&self) -> usize {
         let binary = |field: &Field| match field {
             Field::Binary(value) => value.len(),
@@ -68,7 +77,9 @@ impl Copied {
         let name = self.names.get(column).map_or("", String::as_str);
         let place = format!("COPY {table}, line {line}, column {name}");
         match row.fields.get(column) {
-            Some(Field::Text(value)) => format!("{place}: {}", shown(value.as_bytes())),
+            Some(Field::Text(part)) => {
+                format!("{place}: {}", shown(&row.values.as_bytes()[part.clone()]))
+            }
             Some(Field::Binary(_)) => place,
             _ => format!("{place}: null input"),
         }

@@ -243,18 +243,18 @@ impl Reader {
         if self.options.header != Header::Match {
             return Ok(());
         }
-        let fields = self.fields(row)?;
-        let (found, wanted) = (fields.len(), self.names.len());
+        let record = self.split(row)?;
+        let (found, wanted) = (record.fields.len(), self.names.len());
         if found != wanted {
             let message =
                 format!("wrong number of fields in header line: got {found}, expected {wanted}");
             return Err(malformed(message));
         }
-        for (place, (field, wanted)) in (1..).zip(fields.iter().zip(&self.names)) {
-            let found = match field {
-                Field::Text(name) if name == wanted => continue,
-                Field::Text(name) => format!("\"{name}\""),
-                _ => format!("null value (\"{}\")", self.options.null),
+        for (place, (field, wanted)) in (1..).zip(record.fields.iter().zip(&self.names)) {
+            let found = match record.text_of(field) {
+                Some(name) if name == wanted => continue,
+                Some(name) => format!("\"{name}\""),
+                None => format!("null value (\"{}\")", self.options.null),
             };
             let message = format!(
                 "column name mismatch in header line field {place}: got {found}, expected \
@@ -266,32 +266,41 @@ impl Reader {
     }
 
     fn row(&self, text: Vec<u8>) -> Result<Record, SqlError> {
-        let mut fields = self.fields(&text).map_err(|error| self.at(error, &text))?;
+        let mut record = self.split(&text).map_err(|error| self.at(error, &text))?;
+        let Record { fields, values, .. } = &mut record;
         for &place in self.force_not_null.union(&self.force_null) {
             let Some(field) = fields.get_mut(place) else { continue };
             match field {
                 Field::Null if self.force_not_null.contains(&place) => {
-                    *field = Field::Text(self.options.null.clone());
+                    *field = Field::Text(values.len()..values.len() + self.options.null.len());
+                    values.push_str(&self.options.null);
                 }
-                Field::Text(text)
-                    if self.force_null.contains(&place) && *text == self.options.null =>
+                Field::Text(part)
+                    if self.force_null.contains(&place)
+                        && values[part.clone()] == self.options.null =>
                 {
                     *field = Field::Null;
                 }
                 _ => {}
             }
         }
-        Ok(Record { line: self.line, text, fields })
+        Ok(Record { text, ..record })
     }
 
-    fn fields(&self, row: &[u8]) -> Result<Vec<Field>, SqlError> {
-        if self.names.is_empty() && row.is_empty() {
-            return Ok(Vec::new());
-        }
-        if self.is_csv() { self.csv(row) } else { self.text(row) }
+    /// Splits a row into its fields. The record does not have the row's text yet.
+    fn split(&self, row: &[u8]) -> Result<Record, SqlError> {
+        let mut values = String::with_capacity(row.len());
+        let fields = if self.names.is_empty() && row.is_empty() {
+            Vec::new()
+        } else if self.is_csv() {
+            self.csv(row, &mut values)?
+        } else {
+            self.text(row, &mut values)?
+        };
+        Ok(Record { line: self.line, text: Vec::new(), fields, values })
     }
 
-    fn text(&self, row: &[u8]) -> Result<Vec<Field>, SqlError> {
+    fn text(&self, row: &[u8], values: &mut String) -> Result<Vec<Field>, SqlError> {
         let mut fields = Vec::with_capacity(self.names.len());
         let (mut start, mut at, mut escaped) = (0, 0, false);
         loop {
@@ -306,8 +315,12 @@ impl Reader {
                     fields.push(if raw == self.options.null.as_bytes() {
                         Field::Null
                     } else {
-                        let plain = if escaped { unescaped(raw) } else { raw.to_vec() };
-                        Field::Text(self.options.encoding.decode(plain)?)
+                        let plain = escaped.then(|| unescaped(raw));
+                        Field::Text(
+                            self.options
+                                .encoding
+                                .decode(plain.as_deref().unwrap_or(raw), values)?,
+                        )
                     });
                     let Some(end) = end else { return Ok(fields) };
                     (start, at, escaped) = (end + 1, end + 1, false);
@@ -316,7 +329,7 @@ impl Reader {
         }
     }
 
-    fn csv(&self, row: &[u8]) -> Result<Vec<Field>, SqlError> {
+    fn csv(&self, row: &[u8], values: &mut String) -> Result<Vec<Field>, SqlError> {
         let Options { delimiter, quote, escape, ref null, encoding, .. } = self.options;
         let mut fields = Vec::with_capacity(self.names.len());
         let (mut value, mut quoted, mut was_quoted) = (Vec::new(), false, false);
@@ -340,12 +353,12 @@ impl Reader {
                 }
                 Some(byte) if byte != delimiter => value.push(byte),
                 _ => {
-                    let value = std::mem::take(&mut value);
                     fields.push(if !was_quoted && value == null.as_bytes() {
                         Field::Null
                     } else {
-                        Field::Text(encoding.decode(value)?)
+                        Field::Text(encoding.decode(&value, values)?)
                     });
+                    value.clear();
                     was_quoted = false;
                     if byte.is_none() {
                         return Ok(fields);

@@ -41,11 +41,11 @@ fn shown(with: &str, columns: &[&str], text: &str) -> String {
                 return format!("{}: {}", error.message, error.context.clone().unwrap_or_default());
             }
         };
-        let field = |field: &Field| match field {
-            Field::Text(text) => format!("{text:?}"),
-            _ => "NULL".to_owned(),
-        };
         let row = |row: &Record| {
+            let field = |field: &Field| match row.text_of(field) {
+                Some(text) => format!("{text:?}"),
+                None => "NULL".to_owned(),
+            };
             let fields: Vec<_> = row.fields.iter().map(field).collect();
             format!("{} {}", row.line, fields.join(" "))
         };

@@ -87,7 +87,9 @@ fn parse(
     let value = |place: usize| {
         let pg_type = types[place];
         let value = match record.fields.get(place) {
-            Some(Given::Text(value)) => text::parse_stored(pg_type, value, format),
+            Some(Given::Text(part)) => {
+                text::parse_stored(pg_type, &record.values[part.clone()], format)
+            }
             Some(Given::Binary(value)) => match binary::decode(pg_type, value) {
                 // A number keeps its scale, as it does in a text.
                 Ok(value) if pg_type == PgType::UnboundedNumeric || pg_type.is_array() => {
