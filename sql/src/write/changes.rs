@@ -11,6 +11,7 @@ use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec};
 use meridian_sql_types::SqlError;
 use meridian_txn::Mutation;
 
+use super::key_map::KeyMap;
 use super::violations::{duplicate_key, too_large};
 use crate::bind::{BoundTable, Reference, RowEntries};
 use crate::error_mapping::QueryError;
@@ -21,7 +22,7 @@ use crate::expr::Row;
 pub(super) struct Changes {
     snapshot: Arc<CatalogSnapshot>,
     /// By the ids of their tables.
-    rows: BTreeMap<u64, BTreeMap<Vec<u8>, Change>>,
+    rows: BTreeMap<u64, KeyMap<Change>>,
     entries: BTreeMap<Vec<u8>, Change>,
     bytes: usize,
     /// They take no more bytes than that.
@@ -96,7 +97,11 @@ impl Changes {
 
     /// The keys of the changed rows.
     pub(super) fn row_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.rows.values().flat_map(BTreeMap::keys)
+        self.rows.values().flat_map(KeyMap::iter).map(|(key, _)| key)
+    }
+
+    fn rows_of(&self, table: u64) -> impl Iterator<Item = (&Vec<u8>, &Change)> {
+        self.rows.get(&table).into_iter().flat_map(KeyMap::iter)
     }
 
     /// How much there is to write.
@@ -116,13 +121,13 @@ impl Changes {
 
     /// The keys where a table has no row any more.
     pub(super) fn gone(&self, table: u64) -> impl Iterator<Item = &Vec<u8>> {
-        let rows = self.rows.get(&table).into_iter().flatten();
+        let rows = self.rows_of(table);
         rows.filter(|(_, change)| change.removed && change.new.is_none()).map(|(key, _)| key)
     }
 
     /// The keys where a table had no row.
     pub(super) fn added(&self, table: u64) -> impl Iterator<Item = &Vec<u8>> {
-        let rows = self.rows.get(&table).into_iter().flatten();
+        let rows = self.rows_of(table);
         rows.filter(|(_, change)| change.is_addition()).map(|(key, _)| key)
     }
 
@@ -133,17 +138,17 @@ impl Changes {
         is_numbered: impl Fn(u64) -> bool,
     ) -> impl Iterator<Item = &Vec<u8>> {
         let rows = self.rows.iter().filter(move |(table, _)| !is_numbered(**table));
-        let all = rows.flat_map(|(_, rows)| rows).chain(&self.entries);
+        let all = rows.flat_map(|(_, rows)| rows.iter()).chain(&self.entries);
         all.filter(|(_, change)| change.is_addition()).map(|(key, _)| key)
     }
 
     /// Whether there is something at a key when all is done, if the statement says.
     pub(super) fn holds(&self, relation: &TableInfo, key: &[u8]) -> Option<bool> {
-        let changes = match relation.index {
-            Some(_) => &self.entries,
-            None => self.rows.get(&relation.id)?,
+        let change = match relation.index {
+            Some(_) => self.entries.get(key),
+            None => self.rows.get(&relation.id)?.get(key),
         };
-        changes.get(key).map(|change| change.new.is_some())
+        change.map(|change| change.new.is_some())
     }
 
     /// Those of a table's stored rows that the statement has not changed.
@@ -169,7 +174,7 @@ impl Changes {
         is_wanted: impl Fn(&[u8], &Row) -> Result<bool, SqlError>,
     ) -> Result<RowSet, QueryError> {
         let mut rows = RowSet::new(&codec::schema(&table.info));
-        for (key, change) in self.rows.get(&table.info.id).into_iter().flatten() {
+        for (key, change) in self.rows_of(table.info.id) {
             let Some(value) = &change.new else { continue };
             let row = table.codec.decode_scalars(key, value)?;
             if is_wanted(key, &row)? {
@@ -209,13 +214,10 @@ impl Changes {
     /// Inserts rows without searching for each key. Does nothing and returns false unless their keys ascend
     /// from the last changed one, they fit, and they need neither index entries nor foreign key checks.
     pub(super) fn append(&mut self, table: &BoundTable, rows: &[Row]) -> Result<bool, SqlError> {
-        let known = self.rows.get(&table.info.id);
-        // Joining two maps moves all their elements.
-        let is_small = known.map_or(0, BTreeMap::len) < 4 * rows.len();
-        if !(is_small && table.indexes.is_empty() && table.references.is_empty()) {
+        if rows.is_empty() || !table.indexes.is_empty() || !table.references.is_empty() {
             return Ok(false);
         }
-        let last = known.and_then(|it| it.keys().next_back());
+        let last = self.rows.get(&table.info.id).and_then(KeyMap::last_key);
         let (mut added, mut bytes) = (Vec::<(Vec<u8>, Change)>::with_capacity(rows.len()), 0);
         for row in rows {
             let (key, value) = table.codec.encode_scalars(row)?;
@@ -227,7 +229,7 @@ impl Changes {
             added.push((key, Change { new: Some(value), ..Change::default() }));
         }
         self.bytes += bytes;
-        self.rows.entry(table.info.id).or_default().append(&mut added.into_iter().collect());
+        self.rows.entry(table.info.id).or_default().append(added);
         Ok(true)
     }
 
@@ -263,7 +265,7 @@ impl Changes {
     }
 
     fn row(&mut self, table: &BoundTable, key: Vec<u8>) -> &mut Change {
-        self.rows.entry(table.info.id).or_default().entry(key).or_default()
+        self.rows.entry(table.info.id).or_default().entry(key)
     }
 
     fn lost_of(&mut self, table: &Arc<BoundTable>, is_update: bool) -> &mut Vec<[Row; 2]> {
@@ -420,7 +422,8 @@ impl Changes {
                 (false, None) => None,
             }
         };
-        self.rows.into_values().flatten().chain(self.entries).filter_map(mutation)
+        let rows = self.rows.into_values().flat_map(KeyMap::into_entries);
+        rows.chain(self.entries).filter_map(mutation)
     }
 }
 

@@ -14,6 +14,7 @@ mod copy_from;
 mod deferred;
 mod foreign_keys;
 mod interleave;
+mod key_map;
 mod referential_actions;
 mod run;
 mod triggers;
