@@ -77,6 +77,24 @@ impl EarlyChunks {
         }
     }
 
+    /// [`Self::on_write`] for each row. Of a sorted run, only the ends usually matter.
+    pub(super) fn on_writes(&mut self, rows: &[(Vec<u8>, Vec<u8>)]) {
+        if let [(first, _), .., (last, _)] = rows
+            && rows.is_sorted_by(|(one, _), (next, _)| one < next)
+            && self.locked.iter().any(|locked| locked.contains(first) && locked.contains(last))
+            && self
+                .sent
+                .range::<Vec<u8>, _>((Bound::Excluded(first), Bound::Included(last)))
+                .next()
+                .is_none()
+        {
+            self.on_write(first);
+            self.on_write(last);
+        } else {
+            rows.iter().for_each(|(key, _)| self.on_write(key));
+        }
+    }
+
     /// Call this when the transaction undoes writes or releases locks.
     pub(super) fn on_undo(&mut self) {
         (self.locked, self.pattern) = Default::default();
@@ -111,5 +129,42 @@ impl EarlyChunks {
         let range = KeyRange::new(range.start.clone(), next.end.clone());
         self.sent.insert(range.start.clone(), Sent { tablet, held, range, is_outdated: false });
         Some(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_run_of_writes_has_the_effect_of_its_keys(
+            bounds in prop::array::uniform6(0..12_u8),
+            mut keys in prop::collection::vec(0..12_u8, 0..5),
+            is_sorted: bool,
+        ) {
+            let range = |at: usize| {
+                let (a, b) = (bounds[at], bounds[at + 1]);
+                KeyRange::new([a.min(b)], Some(vec![a.max(b) + 1]))
+            };
+            let [mut together, mut singly] = [(); 2].map(|()| {
+                let mut chunks = EarlyChunks::default();
+                chunks.on_lock(&range(0));
+                chunks.on_write(&[3]);
+                for range in [range(2), range(4)] {
+                    let (tablet, held) = (TabletId::new(2), LockEpoch::NONE);
+                    chunks.sent.insert(range.start.clone(), Sent { tablet, held, range, is_outdated: false });
+                }
+                chunks
+            });
+            if is_sorted {
+                keys.sort_unstable();
+            }
+            together.on_writes(&keys.iter().map(|key| (vec![*key], Vec::new())).collect::<Vec<_>>());
+            keys.iter().for_each(|key| singly.on_write(&[*key]));
+            prop_assert_eq!(format!("{together:?}"), format!("{singly:?}"));
+        }
     }
 }

@@ -248,7 +248,7 @@ impl Transaction {
     /// As for [`Self::insert`]. The rows before the duplicate are added.
     pub fn insert_all(&self, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<()> {
         let mut state = self.state();
-        rows.iter().for_each(|(key, _)| state.early.on_write(key));
+        state.early.on_writes(&rows);
         state.writes.insert_all(rows)
     }
 
