@@ -50,4 +50,5 @@ meridian_truetime::points! {
     ASSEMBLED: "a large transaction is put together from its pieces",
     RESTORED: "a node has another's copy of everything",
     REEXECUTES: "a procedure is re-executed at its sequence position",
+    LOADS_CHUNK: "a tablet is about to log a chunk of a direct load",
 }

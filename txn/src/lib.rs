@@ -82,6 +82,7 @@ pub use gateway::comparison::{ReplicaCheck, Verdict};
 pub use gateway::roster::Policy;
 pub use gateway::table_locks::TableLocks;
 pub use gateway::transaction::Transaction;
+pub use gateway::transaction::direct_load::DirectLoad;
 pub use gateway::transaction::locking::Locking;
 pub use gateway::transaction::state::{ReadRanges, Visits, Wait};
 pub use meridian_replication::admission::Safeguards;

@@ -1,4 +1,4 @@
-//! Tables that come and go: created, filled, emptied, dropped and made anew, some of it in one
+//! Tables that are created, filled, rewritten, truncated and dropped, with some of these steps in one
 //! transaction.
 //!
 //! While somebody is at a table nobody else is, so it is known what must be there. Each table's rows
@@ -22,6 +22,9 @@ use crate::histories::Operation;
 
 /// Added to the 2ε by which two correct clocks can differ.
 pub(super) const CLOCK_SLACK: Duration = Duration::from_millis(20);
+
+/// The rows that are inserted before a rewrite, so that it needs several of a simulation's small chunks.
+const REWRITE_ROWS: u64 = 30;
 
 /// Whether a session knows all that was acknowledged to others.
 async fn knows_others(client: &mut dyn Client) -> Result<bool, ClientError> {
@@ -87,6 +90,8 @@ enum Deed {
     Create(u64),
     /// Dropped and made anew with so many rows.
     Replace(u64),
+    /// Adds rows, and copies all rows into a new table with the next `life`.
+    Rewrite,
     Truncate,
     Drop,
     Insert,
@@ -103,6 +108,7 @@ impl Table {
             (true, 12..14) => Deed::Replace(rows),
             // The row in doubt might come after it.
             (true, 14) if !self.doubt => Deed::Truncate,
+            (true, 15) if !self.doubt => Deed::Rewrite,
             _ => Deed::Read,
         }
     }
@@ -122,6 +128,11 @@ impl Table {
         match deed {
             Deed::Create(rows) => self.birth(rows),
             Deed::Replace(rows) => format!("DROP TABLE {name}; {}", self.birth(rows)),
+            Deed::Rewrite => format!(
+                "INSERT INTO {name} SELECT k, {life} FROM generate_series({rows}, {}) k; \
+                 ALTER TABLE {name} ALTER life TYPE bigint USING life + 1",
+                rows + REWRITE_ROWS - 1
+            ),
             Deed::Truncate => format!("TRUNCATE {name}"),
             Deed::Drop => format!("DROP TABLE {name}"),
             Deed::Insert => format!("INSERT INTO {name} VALUES ({rows}, {life})"),
@@ -142,6 +153,7 @@ impl Table {
                 (self.exists, self.life) = (false, self.life + 1);
             }
             _ if done.is_err() => {}
+            Deed::Rewrite => (self.rows, self.life) = (self.rows + REWRITE_ROWS, self.life + 1),
             Deed::Drop => self.exists = false,
             Deed::Truncate => (self.rows, self.doubt) = (0, false),
             Deed::Create(rows) | Deed::Replace(rows) => {
@@ -284,6 +296,16 @@ mod tests {
                 }
                 ["DROP", _, name] => drop(self.tables.remove(name).ok_or_else(missing)?),
                 ["TRUNCATE", name] => self.tables.get_mut(name).ok_or_else(missing)?.1.clear(),
+                ["ALTER", _, name, ..] => {
+                    let (_, rows) = self.tables.get_mut(name).ok_or_else(missing)?;
+                    rows.values_mut().for_each(|life| *life += 1);
+                }
+                ["INSERT", _, name, "SELECT", _, life, _, _, first, last, _] => {
+                    let (_, rows) = self.tables.get_mut(name).ok_or_else(missing)?;
+                    let [life, first, last]: [u64; 3] =
+                        [life, first, last].map(|number| number.parse().expect("a number"));
+                    rows.extend((first..=last).map(|k| (k, life)));
+                }
                 ["INSERT", _, name, _, k, life] => {
                     let (_, rows) = self.tables.get_mut(name).ok_or_else(missing)?;
                     let [k, life] = [k, life].map(|number| number.parse().expect("a number"));
@@ -328,7 +350,7 @@ mod tests {
             match self.chance.below(12) {
                 0 => return Err(ClientError::new("40001", "try again")),
                 1 => return unknown,
-                2 if sql.starts_with("INSERT") => {
+                2 if sql.starts_with("INSERT") && !sql.contains("ALTER") => {
                     let name = sql.split(' ').nth(2).expect("a table");
                     let table = self.tables.get(name).map(|(number, _)| (*number, sql.to_owned()));
                     self.late.retain(|(_, late)| late != sql);
@@ -359,9 +381,11 @@ mod tests {
             assert_eq!(step.wrong, [""; 0], "{}", step.sql);
             let told = done.map_or_else(|failure| failure.error.sqlstate, |()| String::new());
             assert!(["", "08006", "40001"].contains(&&*told), "{}: {told}", step.sql);
-            deeds.insert(step.sql.split(' ').next().unwrap_or_default().to_owned());
+            deeds.extend(
+                step.sql.split("; ").filter_map(|sql| sql.split(' ').next()).map(str::to_owned),
+            );
         }
-        assert_eq!(deeds.len(), 5, "{deeds:?}");
+        assert_eq!(deeds.len(), 6, "{deeds:?}");
     }
 
     fn table(exists: bool, rows: u64, doubt: bool) -> Table {

@@ -92,12 +92,6 @@ async fn recreate(
         .iter_mut()
         .filter(|key| key.parent == table.id)
         .for_each(|key| key.parent = id);
-    if new.interleaved.is_none() {
-        // With this lock, the rows are sent to the new tablet while more are copied.
-        txn.lock(&whole_table(&new), context.lock_wait())
-            .await
-            .map_err(|error| txn_error(&error))?;
-    }
     copy_rows(context, &txn, (table, &new), &converted).await?;
 
     repoint(context, &*txn, table.id, id).await?;
@@ -176,6 +170,16 @@ async fn copy_rows(
     (from, to): (&Arc<TableInfo>, &TableInfo),
     converted: &[(usize, ast::Expr)],
 ) -> Result<(), SqlError> {
+    let (block, mut load) = (context.block_txn().cloned(), None);
+    if to.interleaved.is_none() {
+        // The new table has its own tablet, which is removed unless this statement is committed. Reads
+        // of earlier timestamps use the old table, or are refused.
+        let range = whole_table(to);
+        txn.lock(&range, context.lock_wait()).await.map_err(|error| txn_error(&error))?;
+        if let Some(txn) = block.as_ref().and_then(|txn| txn.in_cluster()) {
+            load = Some(txn.begin_load(&range).await.map_err(|error| txn_error(&error))?);
+        }
+    }
     let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
     let wanted = (whole_table(from), (0..from.columns.len()).collect(), None);
     let mut batches = context.scan_table(from, wanted, reads).await.map_err(|error| error.sql)?;
@@ -221,9 +225,15 @@ async fn copy_rows(
             );
             return Err(SqlError::new(SqlState::NOT_NULL_VIOLATION, message));
         }
-        let encoder = codec.encoder(&columns)?;
-        let rows = (0..batch.num_rows()).map(|row| (encoder.key(row), encoder.value(row)));
-        match txn.insert_all(rows.collect()) {
+        let rows = {
+            let encoder = codec.encoder(&columns)?;
+            (0..batch.num_rows()).map(|row| (encoder.key(row), encoder.value(row))).collect()
+        };
+        let inserted = match &mut load {
+            Some(load) => load.add(rows).await,
+            None => txn.insert_all(rows),
+        };
+        match inserted {
             Err(TxnError::DuplicateKey { key }) => {
                 let name = context.catalog().primary_key_name(from);
                 let values = codec.describe_key(&key, &SessionFormat::default())?;
@@ -237,6 +247,9 @@ async fn copy_rows(
             inserted => inserted.map_err(|error| txn_error(&error))?,
         }
         limit_memory(context, txn.as_ref())?;
+    }
+    if let Some(load) = &mut load {
+        load.finish().await.map_err(|error| txn_error(&error))?;
     }
     Ok(())
 }

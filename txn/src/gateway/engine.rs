@@ -14,15 +14,16 @@ use async_trait::async_trait;
 use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::{Moment, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::retry::Retry;
 use super::transaction::Transaction;
 use super::transaction::state::GrantedLocks;
 use crate::api::{
-    Age, CatalogVersion, ClockStamp, CommitProtocol, Committed, LeasedRead, LockSavepoint, Member,
-    OwnWrites, Procedures, ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock,
-    WriteRequest,
+    Age, CatalogVersion, ClockStamp, CommitProtocol, Committed, LeasedRead, LockEpoch,
+    LockSavepoint, Member, OwnWrites, Procedures, ReadAt, Result, TabletLock, TabletRead,
+    TabletStatus, TxnError, TxnId, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
@@ -205,6 +206,12 @@ pub(crate) trait AtomicCommit: Send + Sync {
     /// Called when a transaction may have spilled more writes. The engine may start to send them.
     fn on_spill(&self, _txn: &Transaction) {}
 
+    /// Stores rows for a [direct load](Transaction::begin_load). An engine that
+    /// [streams writes](Self::streams_writes) must implement this.
+    async fn load(&self, _: &Node, _: LoadTarget, _rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<()> {
+        Err(TxnError::Internal("this engine has no direct loads".to_owned()))
+    }
+
     /// Commits a transaction's writes. `size` is the size in bytes of the writes that are in
     /// memory, without those that were spilled to disk.
     async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed>;
@@ -372,4 +379,12 @@ pub(crate) trait Relocation: Send + Sync {
     /// Tries to transfer the leadership of each Raft group that this node leads to one of
     /// `successors`. A group without a suitable successor keeps its leader.
     async fn hand_over(&self, node: &Node, successors: &[NodeId]);
+}
+
+/// The tablet of a [direct load](Transaction::begin_load), and the lock that permits it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LoadTarget {
+    pub(crate) tablet: TabletId,
+    pub(crate) txn: TxnId,
+    pub(crate) held: LockEpoch,
 }

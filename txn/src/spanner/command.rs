@@ -95,6 +95,8 @@ pub(crate) enum Command {
     /// Validate a chunk of a large transaction's writes as if it were written at the timestamp
     /// `min`, and store the chunk.
     StageChunk { txn: TxnId, number: u64, min: Timestamp, chunk: Packed },
+    /// Write the rows of a [direct load](super::commit::direct_load).
+    LoadChunk(Packed),
 }
 
 /// Changes that are piggybacked on another entry, because no client waits for them.

@@ -25,7 +25,9 @@ use crate::api::{
 };
 use crate::failpoints;
 use crate::gateway::Node;
-use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
+use crate::gateway::engine::{
+    AtomicCommit, ConcurrencyControl, LoadTarget, Maintenance, Reads, Route,
+};
 use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, RESPONSE_TIMEOUT};
@@ -257,6 +259,15 @@ impl AtomicCommit for TabletCommit {
 
     fn on_spill(&self, txn: &Transaction) {
         commit::staged::early::send(txn);
+    }
+
+    async fn load(
+        &self,
+        node: &Node,
+        target: LoadTarget,
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+    ) -> Result<()> {
+        commit::direct_load::gateway::send(node, target, rows).await
     }
 
     async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed> {

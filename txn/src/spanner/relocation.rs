@@ -41,7 +41,7 @@ impl Relocation for TabletRelocation {
             freedom: match state.descriptor.id {
                 SYSTEM_TABLET => Freedom::Corrected,
                 // A move would cost a bulk load its locks.
-                _ if !state.staged.is_empty() => Freedom::Pinned,
+                _ if state.is_loading() || !state.staged.is_empty() => Freedom::Pinned,
                 _ => Freedom::Balanced,
             },
             descriptor: state.descriptor.clone(),

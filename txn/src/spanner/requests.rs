@@ -18,6 +18,7 @@ use super::optimistic::ReadCheck;
 use crate::api::{
     CommitProtocol, Leased, LockEpoch, LockSavepoint, Mutation, TxnId, TxnLock, WriteRequest,
 };
+use crate::gateway::engine::LoadTarget;
 use crate::tablets::placement::Target;
 
 /// A request to the node that a tablet's replica is on.
@@ -235,6 +236,8 @@ pub(crate) enum Request {
         tablet: TabletId,
         txn: TxnId,
     },
+    /// Write the rows of a [direct load](super::commit::direct_load).
+    LoadChunk(LoadTarget, Packed),
 }
 
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.

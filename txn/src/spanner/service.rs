@@ -10,7 +10,7 @@ use meridian_truetime::EnvironmentExt;
 use super::command::Command;
 use super::commit::two_phase::participant::Outcomes;
 use super::commit::two_phase::{decide, prepare, renewal, resolve};
-use super::commit::{one_entry, one_phase, parallel, read_only, staged};
+use super::commit::{direct_load, one_entry, one_phase, parallel, read_only, staged};
 use super::leader::Leader;
 use super::relock;
 use super::requests::{CatalogRequest, Request};
@@ -83,6 +83,9 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes> {
         Request::StageChunk(chunk) => {
             answer(staged::leader::stage(&node.tablet(chunk.tablet)?, chunk).await)
         }
+        Request::LoadChunk(target, chunk) => answer(
+            direct_load::leader::replicate(&node.tablet(target.tablet)?, target, chunk).await,
+        ),
         Request::RetractChunks { tablet, txn } => {
             answer(staged::leader::retract(&node.tablet(tablet)?, txn).await)
         }

@@ -1,5 +1,6 @@
 //! Transactions through SQL, over tablets in several regions: in virtual time, and over the wire.
 
+mod direct_load;
 mod interleavings;
 mod locks;
 mod reading;

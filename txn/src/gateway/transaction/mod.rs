@@ -16,6 +16,7 @@
 
 mod catalog;
 mod commit;
+pub(crate) mod direct_load;
 pub(crate) mod early_chunks;
 mod key_locks;
 mod leased;

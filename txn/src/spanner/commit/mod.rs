@@ -11,8 +11,9 @@
 //! Writes that are too large for one log entry are first sent in chunks ([`staged`]), and always
 //! use two-phase commit. Each path's module has the code for the gateway and for the tablets'
 //! leaders. Its `log.rs` applies the log entries, except that `tablet::apply` applies those of
-//! one-phase commit.
+//! one-phase commit. The rows of a rewritten table can bypass the commit ([`direct_load`]).
 
+pub(super) mod direct_load;
 mod entry_size;
 pub(super) mod gateway;
 pub(super) mod one_entry;

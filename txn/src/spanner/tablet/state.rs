@@ -17,6 +17,10 @@ use crate::spanner::commit::two_phase::coordinator::Contention;
 use crate::tablets::fences::Fences;
 use crate::tablets::placement::Target;
 
+/// The timestamp of all rows of a [direct load](crate::Transaction::begin_load). It precedes every snapshot
+/// of their transaction and every commit, so a repeated chunk changes nothing.
+pub(crate) const LOADED_AT: Timestamp = Timestamp::from_nanos(1);
+
 /// Marks a tablet that serves no requests, because it is being merged into its left neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frozen {
@@ -77,6 +81,12 @@ impl State {
             prepared: 0,
             staged: BTreeMap::new(),
         }
+    }
+
+    /// Whether the tablet has the rows of a direct load that is not committed. A split or a move would abort
+    /// its transaction, or be wasted if that has aborted.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.last_write == LOADED_AT
     }
 
     /// Fails while the tablet is being merged.

@@ -5,13 +5,11 @@ use meridian_storage::StorageError;
 use meridian_truetime::Timestamp;
 
 use super::chunks::Staged;
-use super::packed::Packed;
+use super::packed::{DECODED, Packed};
 use crate::api::{Result, TxnError, TxnId};
 use crate::spanner::command::Outcome;
 use crate::spanner::tablet::apply::Apply;
 use crate::spanner::tablet::state::{State, chunk_record, prepared_record};
-
-const DECODED: &str = "the leader has decoded the chunk before it logged it";
 
 /// Validates a chunk as if it were written at the timestamp `min`, and stores it unless it is a
 /// duplicate.

@@ -52,4 +52,4 @@ pub(crate) mod gateway;
 pub(crate) mod leader;
 pub(crate) mod log;
 pub(crate) mod packed;
-mod sender;
+pub(super) mod sender;

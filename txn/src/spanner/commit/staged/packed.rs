@@ -26,6 +26,9 @@ const COMPRESSED: u8 = 0;
 /// Only a chunk with a large row exceeds this size. Its compression takes milliseconds.
 const LARGE: usize = 2 << 20;
 
+/// Why a replica can expect a logged chunk to be valid.
+pub(crate) const DECODED: &str = "the leader has decoded the chunk before it logged it";
+
 /// The writes of one chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packed(Bytes);

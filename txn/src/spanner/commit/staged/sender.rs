@@ -20,7 +20,7 @@ const WINDOW: u32 = 4 << 20;
 /// contain the same key three times in addition to the transaction's locks.
 const MAX_KEY_BYTES: usize = 12 << 20;
 
-pub(super) fn check_key(mutation: &Mutation) -> Result<()> {
+pub(crate) fn check_key(mutation: &Mutation) -> Result<()> {
     match mutation.key().len() {
         ..=MAX_KEY_BYTES => Ok(()),
         size => Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES }),

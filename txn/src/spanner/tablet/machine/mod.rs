@@ -28,7 +28,7 @@ use crate::api::{Result, TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::staged::packed::Packed;
 use crate::spanner::commit::two_phase::participant::Outcomes;
-use crate::spanner::commit::{one_entry, parallel, staged, two_phase};
+use crate::spanner::commit::{direct_load, one_entry, parallel, staged, two_phase};
 use crate::spanner::ownership::Ownership;
 use crate::sync::lock;
 
@@ -388,6 +388,7 @@ fn apply_commit(apply: &mut Apply<'_>, command: Command) -> Result<Outcome, Stor
         Command::StageChunk { txn, number, min, chunk } => {
             return staged::log::stage(apply, txn, number, min, &chunk);
         }
+        Command::LoadChunk(chunk) => return direct_load::log::apply(apply, &chunk),
         Command::Discard { txns } => staged::log::discard_unprepared(apply, txns)?,
         other => return Ok(Err(TxnError::Internal(format!("unexpected entry: {other:?}")))),
     }
