@@ -6,34 +6,36 @@
 //! The huge pages of the code belong to the page cache, so all servers on a machine share them. `build.rs`
 //! gives the code the alignment that they need.
 //!
-//! A huge page of the heap is resident even if most of it is free, which costs a busy node a few hundred
-//! megabytes. Only the allocator's first arena, which has 1 GiB, gets them. mimalloc's own option would
-//! apply to all arenas, and also to the demo and to experiments.
+//! A huge page of the heap is resident even if most of it is free, so only the start of the heap gets them.
+//! mimalloc's own option would apply to all of it, and also to the demo and to experiments.
 
 use std::ops::Range;
 
 const HUGE_PAGE: usize = 2 << 20;
+/// The allocator prefers low addresses, so a busy node fills this much of its heap anyway.
+const HUGE_HEAP: usize = 192 << 20;
 
 /// Returns at once. A thread waits for the kernel, which reads all of the code.
 pub fn request_for_code() {
-    let collapse = || advise(request_for_code as *const () as usize, libc::MADV_COLLAPSE);
+    let collapse =
+        || advise(request_for_code as *const () as usize, usize::MAX, libc::MADV_COLLAPSE);
     let _ = std::thread::Builder::new().spawn(collapse);
 }
 
 /// Applies to memory that is first used after the call.
 pub fn request_for_heap() {
     let block = std::hint::black_box(vec![0_u8]);
-    advise(block.as_ptr().addr(), libc::MADV_HUGEPAGE);
+    advise(block.as_ptr().addr(), HUGE_HEAP, libc::MADV_HUGEPAGE);
 }
 
-/// Gives the kernel advice on the mapping that contains an address.
-fn advise(address: usize, advice: libc::c_int) {
+/// Gives the kernel advice on at most the first `most` bytes of the mapping that contains an address.
+fn advise(address: usize, most: usize, advice: libc::c_int) {
     // A dev build has several times as much code, and is slow anyway.
     if cfg!(debug_assertions) {
         return;
     }
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    if let Some(pages) = huge_pages_around(&maps, address) {
+    if let Some(pages) = huge_pages_around(&maps, address, most) {
         // SAFETY: neither kind of advice changes the contents or the protection of memory.
         #[expect(unsafe_code, reason = "one call of the C library")]
         unsafe {
@@ -42,15 +44,16 @@ fn advise(address: usize, advice: libc::c_int) {
     }
 }
 
-/// The whole huge pages within the mapping that contains an address.
-fn huge_pages_around(maps: &str, address: usize) -> Option<Range<usize>> {
+/// The first whole huge pages within the mapping that contains an address, up to `most` bytes.
+fn huge_pages_around(maps: &str, address: usize, most: usize) -> Option<Range<usize>> {
     let mut mappings = maps.lines().filter_map(|line| {
         let (start, end) = line.split(' ').next()?.split_once('-')?;
         Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
     });
     let mapping = mappings.find(|it| it.contains(&address))?;
-    Some(mapping.start.next_multiple_of(HUGE_PAGE)..mapping.end / HUGE_PAGE * HUGE_PAGE)
-        .filter(|it| !it.is_empty())
+    let start = mapping.start.next_multiple_of(HUGE_PAGE);
+    let end = mapping.end.min(start.saturating_add(most));
+    Some(start..end / HUGE_PAGE * HUGE_PAGE).filter(|it| !it.is_empty())
 }
 
 #[cfg(test)]
@@ -60,8 +63,9 @@ mod tests {
     #[test]
     fn only_whole_pages_of_the_mapping_are_chosen() {
         let maps = "1000-3000 r--p 0 fe:00 7 /a b\n3000-7ff000 r-xp 2000 fe:00 7 /a b\n";
-        assert_eq!(huge_pages_around(maps, 0x4000), Some(0x20_0000..0x60_0000));
-        assert_eq!(huge_pages_around(maps, 0x2000), None);
-        assert_eq!(huge_pages_around(maps, 0x80_0000), None);
+        assert_eq!(huge_pages_around(maps, 0x4000, usize::MAX), Some(0x20_0000..0x60_0000));
+        assert_eq!(huge_pages_around(maps, 0x4000, HUGE_PAGE), Some(0x20_0000..0x40_0000));
+        assert_eq!(huge_pages_around(maps, 0x2000, usize::MAX), None);
+        assert_eq!(huge_pages_around(maps, 0x80_0000, usize::MAX), None);
     }
 }
