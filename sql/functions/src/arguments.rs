@@ -8,6 +8,12 @@ use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 use meridian_sql_types::cell::Cell;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, Value, text};
 
+#[cfg(test)]
+thread_local! {
+    /// How many elements of arrays were converted to values.
+    pub(crate) static CONVERTED_ELEMENTS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// An argument for all rows, converted to what the function takes.
 pub(crate) struct Argument<'a> {
     pub(crate) values: Values<'a>,
@@ -77,6 +83,10 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) fn value(&self, at: usize) -> Value {
+        #[cfg(test)]
+        if let Some(items) = self.items(at) {
+            CONVERTED_ELEMENTS.set(CONVERTED_ELEMENTS.get() + items.len());
+        }
         self.cell(at).map_or(Value::Null, Value::from)
     }
 
@@ -139,6 +149,14 @@ impl<'a> Call<'a> {
         match self.value(at) {
             Value::Interval(value) => value,
             _ => IntervalMonthDayNano::default(),
+        }
+    }
+
+    /// The elements of an array's first dimension. Unlike [`Self::list`], it converts none of them.
+    pub(crate) fn items(&self, at: usize) -> Option<ArrayRef> {
+        match self.cell(at) {
+            Ok(Cell::List(items)) => Some(items),
+            _ => None,
         }
     }
 

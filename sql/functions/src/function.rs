@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::logical_expr::Volatility;
 use meridian_sql_types::{PgType, SqlError, Value};
 
@@ -11,6 +13,9 @@ use crate::signature::{Kind, Signature};
 /// The result of one call.
 pub type Outcome = Result<Value, SqlError>;
 pub(crate) type SessionBody = dyn Fn(&[Value]) -> Outcome + Send + Sync;
+/// Builds the elements of a function's result, which have the given type, without converting those of
+/// its arguments. `None` leaves the call to the body.
+pub(crate) type ItemsBody = fn(&Call<'_>, &DataType) -> Option<ArrayRef>;
 
 /// What a function does.
 #[derive(Clone)]
@@ -27,6 +32,8 @@ pub(crate) struct Function {
     pub(crate) strict: bool,
     pub(crate) volatility: Volatility,
     pub(crate) body: Body,
+    /// Used instead of the body for a single row.
+    pub(crate) items: Option<ItemsBody>,
 }
 
 /// Functions that do the same, for arguments of other types.
@@ -42,6 +49,10 @@ impl Functions {
     #[must_use]
     pub fn lenient(self) -> Self {
         self.each(|function| function.strict = false)
+    }
+
+    pub(crate) fn with_items(self, items: ItemsBody) -> Self {
+        self.each(|function| function.items = Some(items))
     }
 
     pub(crate) fn stable(self) -> Self {
@@ -62,6 +73,7 @@ pub(crate) fn of(signatures: &'static str, body: fn(&Call<'_>) -> Outcome) -> Fu
         strict: true,
         volatility: Volatility::Immutable,
         body: Body::Plain(body),
+        items: None,
     };
     Functions(signatures.split(';').map(function).collect())
 }
@@ -84,6 +96,7 @@ pub fn of_session(
         strict: true,
         volatility: Volatility::Stable,
         body: Body::OfSession(Arc::clone(&body)),
+        items: None,
     };
     Functions(arity.map(function).collect())
 }

@@ -3,19 +3,22 @@
 use std::fmt;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, new_null_array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, new_null_array};
+use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, Volatility};
 use meridian_sql_types::cell::Cell;
 use meridian_sql_types::error::external;
+use meridian_sql_types::numeric::unconstrained;
 use meridian_sql_types::value::{self, NODE_MEMORY};
 use meridian_sql_types::{
     BaseType, PgType, SessionFormat, SqlError, SqlState, Value, assign, text,
 };
 
 use crate::arguments::{Argument, Call, Values};
+use crate::arithmetic::numeric::is_unconstrained;
 use crate::function::{Body, Function, Outcome};
 use crate::signature::{Given, Kind};
 
@@ -116,10 +119,21 @@ impl ResolvedCall {
     }
 
     fn scalar_result(&self, arguments: &[Argument<'_>]) -> Result<ScalarValue> {
+        if let (Some(body), DataType::List(item)) = (self.function.items, &self.returns)
+            && let Some(items) =
+                body(&Call { arguments, row: 0, format: &self.format }, item.data_type())
+        {
+            let offsets = OffsetBuffer::from_lengths([items.len()]);
+            let list = ListArray::try_new(Arc::clone(item), offsets, items, None)?;
+            return Ok(ScalarValue::List(Arc::new(list)));
+        }
         Ok(match (self.result(arguments, 0).map_err(external)?, &self.returns) {
             (Value::Bool(value), DataType::Boolean) => value.into(),
             (Value::Int(value), DataType::Int32) => i32::try_from(value).ok().into(),
             (Value::Int(value), DataType::Int64) => value.into(),
+            (Value::Number(number), own) if is_unconstrained(own) => {
+                unconstrained::scalar(Some(unconstrained::pack(&number).map_err(external)?))
+            }
             (Value::Text(text), DataType::Utf8) => {
                 // Calvin limits the size of a value, which includes its spare capacity.
                 let mut text = text.into_owned();

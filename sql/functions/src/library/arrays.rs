@@ -3,8 +3,13 @@
 use std::cmp::Ordering;
 
 use bigdecimal::BigDecimal;
+use datafusion::arrow::array::{Array, ArrayRef};
+use datafusion::arrow::compute::concat;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use meridian_sql_types::{BaseType, PgType, SessionFormat, SqlError, SqlState, Value, assign};
+use meridian_sql_types::{
+    BaseType, PgType, SessionFormat, SqlError, SqlState, Value, assign, value,
+};
 
 use super::{intervals, patterns};
 use crate::arguments::Call;
@@ -74,8 +79,19 @@ fn lower_bound(call: &Call<'_>) -> usize {
 }
 
 fn length(call: &Call<'_>) -> Option<usize> {
-    let place = usize::try_from(call.int(1)).ok()?.checked_sub(1)?;
-    dimensions(&call.value(0)).get(place).copied()
+    match usize::try_from(call.int(1)).ok()?.checked_sub(1)? {
+        0 => call.items(0).map(|items| items.len()).filter(|length| *length > 0),
+        place => dimensions(&call.value(0)).get(place).copied(),
+    }
+}
+
+/// The elements of the first argument, if they are neither arrays nor records.
+fn plain_items(call: &Call<'_>) -> Option<ArrayRef> {
+    call.items(0).filter(|items| !items.data_type().is_nested())
+}
+
+fn cardinality(call: &Call<'_>) -> usize {
+    plain_items(call).map_or_else(|| elements(call, 0).len(), |items| items.len())
 }
 
 fn concatenated(one: Value, other: Value) -> Outcome {
@@ -155,6 +171,12 @@ fn append(call: &Call<'_>) -> Outcome {
     concatenated(call.value(0), Value::List(vec![call.value(1)]))
 }
 
+/// The elements that [`append`] returns. A loop that builds an array only copies them.
+fn appended_items(call: &Call<'_>, element: &DataType) -> Option<ArrayRef> {
+    let items = plain_items(call).filter(|items| items.data_type() == element)?;
+    concat(&[&items, &value::array(element, [call.value(1)].iter())]).ok()
+}
+
 fn prepend(call: &Call<'_>) -> Outcome {
     concatenated(Value::List(vec![call.value(0)]), call.value(1))
 }
@@ -215,9 +237,8 @@ fn trimmed(call: &Call<'_>) -> Outcome {
 fn subscript(call: &Call<'_>) -> Outcome {
     let place =
         usize::try_from(call.int(1)).ok().and_then(|place| place.checked_sub(lower_bound(call)));
-    let mut items = call.list(0);
-    Ok(match place {
-        Some(place) if place < items.len() => items.swap_remove(place),
+    Ok(match place.zip(call.items(0)) {
+        Some((place, items)) if place < items.len() => Value::of(&items, place),
         _ => Value::Null,
     })
 }
@@ -314,7 +335,7 @@ pub(super) fn functions() -> Vec<Functions> {
         of("limit_elements(array, text, element) array", |c| {
             limited(c.value(0), PgType::from_text(c.text(1))?, c.format)
         }),
-        of("cardinality(array) int4", |c| Ok(elements(c, 0).len().into())),
+        of("cardinality(array) int4", |c| Ok(cardinality(c).into())),
         of("array_ndims(array) int4", |c| {
             let dimensions = dimensions(&c.value(0)).len();
             Ok((dimensions > 0).then_some(dimensions).into())
@@ -325,7 +346,9 @@ pub(super) fn functions() -> Vec<Functions> {
             let shown: String = dimensions(&c.value(0)).iter().map(bounds).collect();
             Ok((!shown.is_empty()).then_some(shown).into())
         }),
-        of("array_append(array, element) array; ||(array, element) array", append).lenient(),
+        of("array_append(array, element) array; ||(array, element) array", append)
+            .lenient()
+            .with_items(appended_items),
         of("array_prepend(element, array) array; ||(element, array) array", prepend).lenient(),
         of("array_cat(array, array) array; ||(array, array) array", |c| {
             concatenated(c.value(0), c.value(1))
