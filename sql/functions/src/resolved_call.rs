@@ -99,7 +99,7 @@ impl ResolvedCall {
         Ok(ColumnarValue::Array(value::array(&self.returns, results.iter())))
     }
 
-    pub(crate) fn for_row(&self, values: &[ScalarValue]) -> Result<ScalarValue> {
+    pub(crate) fn for_row(&self, values: &[&ScalarValue]) -> Result<ScalarValue> {
         let mut arguments = Vec::with_capacity(values.len());
         for (value, parameter) in values.iter().zip(&self.parameters) {
             arguments.push(parameter.with(self.scalar_argument(value, parameter)?));

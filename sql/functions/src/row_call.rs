@@ -42,7 +42,7 @@ impl RowCall {
     ///
     /// # Errors
     /// Those of the function.
-    pub fn invoke(&self, values: &[ScalarValue]) -> Result<ScalarValue> {
+    pub fn invoke(&self, values: &[&ScalarValue]) -> Result<ScalarValue> {
         match &self.0 {
             Callee::Library(call) => call.for_row(values),
             Callee::Numeric(operation) => operation.of_scalars(values),

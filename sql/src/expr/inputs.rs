@@ -1,5 +1,6 @@
 //! What differs between the executions of a row expression.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::common::{Result, ScalarValue};
@@ -34,12 +35,16 @@ impl Inputs {
     }
 
     pub(crate) fn get(&self, input: Input) -> Result<ScalarValue> {
+        self.get_ref(input).map(Cow::into_owned)
+    }
+
+    pub(super) fn get_ref(&self, input: Input) -> Result<Cow<'_, ScalarValue>> {
         match input {
-            Input::Parameter(at) => self.parameters.get(at).cloned().ok_or_else(|| {
+            Input::Parameter(at) => self.parameters.get(at).map(Cow::Borrowed).ok_or_else(|| {
                 let message = format!("there is no parameter ${}", at + 1);
                 external(SqlError::new(SqlState::UNDEFINED_PARAMETER, message))
             }),
-            Input::Clock(as_type) => clock::value(self.now, as_type, &self.format),
+            Input::Clock(as_type) => clock::value(self.now, as_type, &self.format).map(Cow::Owned),
         }
     }
 }

@@ -18,7 +18,7 @@ use meridian_sql_functions::RowCall;
 use meridian_sql_types::error::external;
 use meridian_sql_types::{PgType, SessionFormat, assign};
 
-use super::row::{column_of, value_at};
+use super::row::{column_of, value_at, with_type};
 
 /// The name of the function that stands for the casts in which Arrow differs from PostgreSQL.
 pub(crate) const CAST: &str = "meridian_cast";
@@ -65,9 +65,9 @@ pub(super) fn is_ordered(data_type: &DataType) -> bool {
 }
 
 impl Kernel {
-    pub(super) fn apply(&self, mut operands: Vec<ScalarValue>) -> Result<ScalarValue> {
+    pub(super) fn apply(&self, operands: &[&ScalarValue]) -> Result<ScalarValue> {
         use ScalarValue::{Boolean, Int16, Int32, Int64};
-        Ok(match (self, operands.as_slice()) {
+        Ok(match (self, operands) {
             (Self::Compare(_), [left, right]) if left.is_null() || right.is_null() => Boolean(None),
             (Self::Compare(op), [left, right]) => holds(*op, left.try_cmp(right)?).into(),
             (Self::Arithmetic(op), [Int16(a), Int16(b)]) => Int16(arithmetic(*op, *a, *b)?),
@@ -85,7 +85,7 @@ impl Kernel {
                 value_at(&compute(&a.to_array()?, &b.to_array()?)?, 0)?
             }
             (Self::Cast(DataType::Int64), [Int32(value)]) => Int64(value.map(i64::from)),
-            (Self::Cast(to), [value]) if value.data_type() == *to => value.clone(),
+            (Self::Cast(to), [value]) if value.data_type() == *to => ScalarValue::clone(value),
             (Self::Cast(to), [value]) => value.cast_to(to)?,
             (Self::Convert(from, to, format), [value]) if !to.is_array() => {
                 assign::cast(value, *from, *to, format).map_err(external)?
@@ -102,16 +102,17 @@ impl Kernel {
             (Self::Not, [ScalarValue::Null]) => Boolean(None),
             (Self::IsNull(wanted), [value]) => (value.is_null() == *wanted).into(),
             (Self::Call(call, types), _) => {
-                for (value, wanted) in operands.iter_mut().zip(types) {
-                    if value.data_type() != *wanted {
-                        *value = value_at(&column_of(vec![value.clone()], wanted)?, 0)?;
-                    }
+                let typed = || operands.iter().copied().zip(types);
+                if typed().all(|(value, wanted)| value.data_type() == *wanted) {
+                    return call.invoke(operands);
                 }
-                call.invoke(&operands)?
+                let values = typed().map(|(value, wanted)| with_type(value.clone(), wanted));
+                let values = values.collect::<Result<Vec<_>>>()?;
+                call.invoke(&values.iter().collect::<Vec<_>>())?
             }
             (Self::Function(function), _) => function.call(operands)?,
             (Self::Batch(expr, schema), _) => {
-                let columns = operands.into_iter().zip(schema.fields());
+                let columns = operands.iter().copied().cloned().zip(schema.fields());
                 let columns =
                     columns.map(|(value, field)| column_of(vec![value], field.data_type()));
                 let (columns, one) = (columns.collect::<Result<_>>()?, Some(1));
@@ -125,13 +126,14 @@ impl Kernel {
 }
 
 impl Function {
-    fn call(&self, values: Vec<ScalarValue>) -> Result<ScalarValue> {
+    fn call(&self, values: &[&ScalarValue]) -> Result<ScalarValue> {
+        let values = values.iter().copied().cloned();
         let argument = |(value, (field, is_constant)): (_, &(FieldRef, bool))| match is_constant {
             true => Ok(ColumnarValue::Scalar(value)),
             false => column_of(vec![value], field.data_type()).map(ColumnarValue::Array),
         };
         only(self.udf.invoke_with_args(ScalarFunctionArgs {
-            args: values.into_iter().zip(&self.arguments).map(argument).collect::<Result<_>>()?,
+            args: values.zip(&self.arguments).map(argument).collect::<Result<_>>()?,
             arg_fields: self.arguments.iter().map(|(field, _)| Arc::clone(field)).collect(),
             number_rows: 1,
             return_field: Arc::clone(&self.returns),

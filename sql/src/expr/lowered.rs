@@ -1,11 +1,12 @@
 //! An expression that is evaluated for one row, or for many at once.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::utils::collect_columns;
@@ -28,6 +29,8 @@ const LARGEST_INPUT: usize = 4 << 10;
 #[derive(Debug)]
 pub(crate) struct Lowered {
     pub(crate) row: RowExpr,
+    /// Whether it calls no routine.
+    is_immediate: bool,
     physical: Arc<dyn PhysicalExpr>,
     /// The columns of a row, and then one for each input.
     schema: SchemaRef,
@@ -40,7 +43,20 @@ impl Lowered {
         schema: SchemaRef,
         inputs: Vec<Input>,
     ) -> Result<Self> {
-        Ok(Self { row: RowExpr::lower(&physical, &schema, &inputs)?, physical, schema, inputs })
+        let row = RowExpr::lower(&physical, &schema, &inputs)?;
+        Ok(Self { is_immediate: row.is_immediate(usize::MAX), row, physical, schema, inputs })
+    }
+
+    /// Its value for one row.
+    pub(crate) async fn evaluate(
+        &self,
+        row: &[ScalarValue],
+        inputs: &Inputs,
+    ) -> Result<ScalarValue> {
+        if self.is_immediate {
+            return self.row.evaluate_immediately(row, inputs).map(Cow::into_owned);
+        }
+        self.row.compute(row, inputs).await
     }
 
     pub(crate) fn of_rows(&self, rows: &[Row], inputs: &Inputs) -> Option<ArrayRef> {

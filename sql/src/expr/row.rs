@@ -1,5 +1,6 @@
 //! The tree of a row expression, and its evaluation.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, new_empty_array};
@@ -54,37 +55,77 @@ impl RowExpr {
         inputs: &Inputs,
     ) -> Result<ScalarValue> {
         if self.is_immediate(IMMEDIATE_DEPTH) {
-            return self.evaluate_immediately(row, inputs);
+            return self.evaluate_immediately(row, inputs).map(Cow::into_owned);
         }
         self.compute(row, inputs).await
     }
 
-    /// Whether it consists of values and at most `depth` levels of kernels. Those never wait, so no
-    /// future is allocated for them.
-    fn is_immediate(&self, depth: usize) -> bool {
+    /// Whether it calls no routine, and has at most `depth` levels above its values. Such an expression
+    /// never waits, so no future is allocated for it.
+    pub(super) fn is_immediate(&self, depth: usize) -> bool {
+        let below = |it: &Self| depth > 0 && it.is_immediate(depth - 1);
         match self {
             Self::Column(_) | Self::Constant(_) | Self::Input(..) => true,
-            Self::Kernel(_, all) => depth > 0 && all.iter().all(|it| it.is_immediate(depth - 1)),
-            _ => false,
+            Self::Routine(..) => false,
+            Self::Kernel(_, all) => all.iter().all(below),
+            Self::Logic { operands, .. } => operands.iter().all(|(it, _)| below(it)),
+            Self::Case { operand, branches, otherwise } => {
+                let others = operand.iter().chain([otherwise]).map(AsRef::as_ref);
+                branches.iter().flatten().chain(others).all(below)
+            }
+            Self::Coalesce(both) => both.iter().all(below),
         }
     }
 
-    fn evaluate_immediately(&self, row: &[ScalarValue], inputs: &Inputs) -> Result<ScalarValue> {
+    /// Evaluates an expression that [is immediate](Self::is_immediate), without copying its operands.
+    pub(super) fn evaluate_immediately<'v>(
+        &'v self,
+        row: &'v [ScalarValue],
+        inputs: &'v Inputs,
+    ) -> Result<Cow<'v, ScalarValue>> {
+        let evaluate = |it: &'v Self| it.evaluate_immediately(row, inputs);
         match self {
-            Self::Column(position) => Ok(row[*position].clone()),
-            Self::Constant(value) => Ok(value.clone()),
-            Self::Input(input, data_type) => match inputs.get(*input)? {
-                value if value.is_null() => ScalarValue::try_new_null(data_type),
+            Self::Column(position) => Ok(Cow::Borrowed(&row[*position])),
+            Self::Constant(value) => Ok(Cow::Borrowed(value)),
+            Self::Input(input, data_type) => match inputs.get_ref(*input)? {
+                value if value.is_null() => ScalarValue::try_new_null(data_type).map(Cow::Owned),
                 value => Ok(value),
             },
-            Self::Kernel(kernel, operands) => {
-                let mut values = Vec::with_capacity(operands.len());
-                for operand in operands {
-                    values.push(operand.evaluate_immediately(row, inputs)?);
+            Self::Kernel(kernel, operands) => match &operands[..] {
+                [only] => kernel.apply(&[&*evaluate(only)?]),
+                [left, right] => kernel.apply(&[&*evaluate(left)?, &*evaluate(right)?]),
+                _ => {
+                    let mut values = Vec::with_capacity(operands.len());
+                    for operand in operands {
+                        values.push(evaluate(operand)?);
+                    }
+                    kernel.apply(&values.iter().map(AsRef::as_ref).collect::<Vec<_>>())
                 }
-                kernel.apply(values)
             }
-            _ => internal_err!("{self:?} cannot be evaluated immediately"),
+            .map(Cow::Owned),
+            Self::Routine(..) => internal_err!("{self:?} cannot be evaluated immediately"),
+            Self::Logic { deciding, operands } => {
+                let mut logic = Logic::new(*deciding);
+                for (operand, is_volatile) in operands {
+                    if logic.is_decided_by(evaluate(operand), *is_volatile) {
+                        break;
+                    }
+                }
+                logic.result.map(|it| Cow::Owned(it.into()))
+            }
+            Self::Case { operand, branches, otherwise } => {
+                let operand = operand.as_deref().map(evaluate).transpose()?;
+                for [when, then] in branches {
+                    if is_chosen(operand.as_deref(), &*evaluate(when)?)? {
+                        return evaluate(then);
+                    }
+                }
+                evaluate(otherwise)
+            }
+            Self::Coalesce(operands) => match evaluate(&operands[0])? {
+                first if first.is_null() => evaluate(&operands[1]),
+                first => Ok(first),
+            },
         }
     }
 
@@ -103,7 +144,8 @@ impl RowExpr {
         }
     }
 
-    fn compute<'a>(
+    /// Evaluates any expression. Its operands may wait for routines.
+    pub(super) fn compute<'a>(
         &'a self,
         row: &'a [ScalarValue],
         inputs: &'a Inputs,
@@ -111,23 +153,33 @@ impl RowExpr {
         Box::pin(async move {
             match self {
                 Self::Column(_) | Self::Constant(_) | Self::Input(..) => {
-                    self.evaluate_immediately(row, inputs)
+                    self.evaluate_immediately(row, inputs).map(Cow::into_owned)
                 }
                 Self::Kernel(kernel, operands) => {
-                    kernel.apply(evaluate_all(operands, row, inputs).await?)
+                    let values = evaluate_all(operands, row, inputs).await?;
+                    kernel.apply(&values.iter().collect::<Vec<_>>())
                 }
                 Self::Routine(routine, arguments) => {
                     let call = Request::Call(*routine, evaluate_all(arguments, row, inputs).await?);
                     inputs.routines.ask(call).await.map_err(external)
                 }
-                Self::Logic { deciding, operands } => logic(*deciding, operands, row, inputs).await,
+                Self::Logic { deciding, operands } => {
+                    let mut logic = Logic::new(*deciding);
+                    for (operand, is_volatile) in operands {
+                        let value = operand.evaluate(row, inputs).await;
+                        if logic.is_decided_by(value.map(Cow::Owned), *is_volatile) {
+                            break;
+                        }
+                    }
+                    logic.result.map(ScalarValue::Boolean)
+                }
                 Self::Case { operand, branches, otherwise } => {
                     let operand = match operand {
                         Some(operand) => Some(operand.evaluate(row, inputs).await?),
                         None => None,
                     };
                     for [when, then] in branches {
-                        if is_chosen(operand.as_ref(), when.evaluate(row, inputs).await?)? {
+                        if is_chosen(operand.as_ref(), &when.evaluate(row, inputs).await?)? {
                             return then.evaluate(row, inputs).await;
                         }
                     }
@@ -155,36 +207,44 @@ pub(crate) async fn evaluate_all(
     Ok(values)
 }
 
-/// The optimizer reorders conditions. As for batches, the error of an operand that is not volatile
-/// therefore counts only if no other operand decides.
-async fn logic(
+/// The result of AND or OR, from the operands so far.
+struct Logic {
     deciding: bool,
-    operands: &[(RowExpr, bool)],
-    row: &[ScalarValue],
-    inputs: &Inputs,
-) -> Result<ScalarValue> {
-    let (mut result, mut postponed) = (Some(!deciding), None);
-    for (operand, is_volatile) in operands {
-        match operand.evaluate(row, inputs).await {
-            Ok(ScalarValue::Boolean(Some(value))) if value == deciding => return Ok(value.into()),
-            Ok(value) if value.is_null() => result = None,
-            Ok(_) => {}
-            Err(error) if *is_volatile => return Err(error),
-            Err(error) => postponed = postponed.or(Some(error)),
-        }
-    }
-    postponed.map_or(Ok(ScalarValue::Boolean(result)), Err)
+    result: Result<Option<bool>>,
 }
 
-fn is_chosen(operand: Option<&ScalarValue>, when: ScalarValue) -> Result<bool> {
-    let Some(operand) = operand else { return Ok(when == ScalarValue::Boolean(Some(true))) };
+impl Logic {
+    fn new(deciding: bool) -> Self {
+        Self { deciding, result: Ok(Some(!deciding)) }
+    }
+
+    /// Adds an operand, and returns whether the result is final.
+    ///
+    /// The optimizer reorders conditions. As for batches, the error of an operand that is not volatile
+    /// therefore counts only if no other operand decides.
+    fn is_decided_by(&mut self, operand: Result<Cow<'_, ScalarValue>>, is_volatile: bool) -> bool {
+        let (result, is_final) = match operand {
+            Ok(value) if *value == self.deciding.into() => (Ok(Some(self.deciding)), true),
+            Ok(value) if value.is_null() => (Ok(None), false),
+            Ok(_) => return false,
+            Err(error) => (Err(error), is_volatile),
+        };
+        if is_final || self.result.is_ok() {
+            self.result = result;
+        }
+        is_final
+    }
+}
+
+fn is_chosen(operand: Option<&ScalarValue>, when: &ScalarValue) -> Result<bool> {
+    let Some(operand) = operand else { return Ok(*when == ScalarValue::Boolean(Some(true))) };
     if operand.is_null() || when.is_null() {
         return Ok(false);
     }
     if is_ordered(&when.data_type()) && operand.data_type() == when.data_type() {
-        return Ok(*operand == when);
+        return Ok(operand == when);
     }
-    let (operand, when) = (ColumnarValue::Scalar(operand.clone()), ColumnarValue::Scalar(when));
+    let [operand, when] = [operand, when].map(|it| ColumnarValue::Scalar(it.clone()));
     Ok(apply_cmp(Operator::Eq, &operand, &when)?.into_array(1)?.as_boolean().has_true())
 }
 
@@ -203,6 +263,15 @@ pub(crate) fn value_at(array: &ArrayRef, row: usize) -> Result<ScalarValue> {
     }
 }
 
+/// A value as a column of this type would hold it.
+pub(crate) fn with_type(value: ScalarValue, data_type: &DataType) -> Result<ScalarValue> {
+    match value {
+        value if value.data_type() == *data_type => Ok(value),
+        value if value.is_null() => ScalarValue::try_new_null(data_type),
+        value => value_at(&cast(&value.to_array()?, data_type)?, 0),
+    }
+}
+
 /// Values as an array of exactly this type.
 pub(crate) fn column_of(values: Vec<ScalarValue>, data_type: &DataType) -> Result<ArrayRef> {
     if values.is_empty() {
@@ -213,12 +282,7 @@ pub(crate) fn column_of(values: Vec<ScalarValue>, data_type: &DataType) -> Resul
     {
         return only.to_array();
     }
-    let typed = |value: ScalarValue| match value {
-        value if value.data_type() == *data_type => Ok(value),
-        value if value.is_null() => ScalarValue::try_new_null(data_type),
-        value => value_at(&cast(&value.to_array()?, data_type)?, 0),
-    };
-    let array =
-        ScalarValue::iter_to_array(values.into_iter().map(typed).collect::<Result<Vec<_>>>()?)?;
+    let values = values.into_iter().map(|value| with_type(value, data_type));
+    let array = ScalarValue::iter_to_array(values.collect::<Result<Vec<_>>>()?)?;
     Ok(if array.data_type() == data_type { array } else { cast(&array, data_type)? })
 }

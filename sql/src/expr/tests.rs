@@ -1,5 +1,6 @@
 //! Row expressions must give the values, types and errors that DataFusion gives for batches.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -41,11 +42,14 @@ fn agree(expr: &Expr, row: &[ScalarValue; 2]) -> RowExpr {
     };
 
     let lowered = RowExpr::lower(&physical, &schema, &[]).unwrap();
-    let by_row = lowered.evaluate(row, &Inputs::default()).now_or_never().unwrap();
+    let inputs = Inputs::default();
+    let by_row = shown(lowered.evaluate_immediately(row, &inputs).map(Cow::into_owned));
+    let waiting = lowered.compute(row, &inputs).now_or_never().unwrap();
+    assert_eq!(by_row, shown(waiting), "{expr} for {row:?}");
     let batch = RecordBatch::try_new(schema, row.iter().map(|it| it.to_array().unwrap()).collect());
     let by_batch = checked(physical).unwrap().evaluate(&batch.unwrap());
     let by_batch = by_batch.and_then(|value| value_at(&value.into_array(1)?, 0));
-    assert_eq!(shown(by_row), shown(by_batch), "{expr} for {row:?}");
+    assert_eq!(by_row, shown(by_batch), "{expr} for {row:?}");
     lowered
 }
 
@@ -203,6 +207,20 @@ proptest! {
         for call in calls {
             prop_assert!(matches!(agree(&call, &row), RowExpr::Kernel(Kernel::Call(..), _)));
         }
+    }
+
+    #[test]
+    fn appending_to_an_array_agrees(
+        [first, last] in prop_oneof![integers(), ordered(), decimal().prop_map(|it| [it.clone(), it])],
+        length in prop::option::of(0..3_usize),
+    ) {
+        let element = first.data_type();
+        let list = match length {
+            Some(length) => ScalarValue::List(ScalarValue::new_list(&vec![first; length], &element, true)),
+            None => ScalarValue::new_null_list(element, true, 1),
+        };
+        let append = meridian_sql_functions::call("array_append", vec![col("a"), col("b")]).unwrap();
+        agree(&append, &[list, last]);
     }
 
     #[test]

@@ -124,8 +124,7 @@ impl StoredExpression {
 
     pub(crate) fn value(&self, row: &[ScalarValue]) -> Result<ScalarValue, SqlError> {
         // Only routines wait.
-        let value =
-            self.expr.row.evaluate(row, &self.inputs).now_or_never().ok_or_else(no_session)?;
+        let value = self.expr.evaluate(row, &self.inputs).now_or_never().ok_or_else(no_session)?;
         assign(
             &value.map_err(|e| sql_error(&e))?,
             self.types.0,

@@ -68,7 +68,7 @@ impl Operation {
     }
 
     /// The result for one or two exact numbers.
-    pub(crate) fn of_scalars(self, values: &[ScalarValue]) -> Result<ScalarValue> {
+    pub(crate) fn of_scalars(self, values: &[&ScalarValue]) -> Result<ScalarValue> {
         let ([left @ right] | [left, right]) = values else {
             return internal_err!("{} of so many arguments", self.name());
         };

@@ -117,8 +117,52 @@ pub fn is_postgresqls(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use datafusion::arrow::array::Int32Array;
+    use datafusion::arrow::datatypes::{DataType, Field};
+    use datafusion::common::ScalarValue;
+    use datafusion::common::config::ConfigOptions;
+    use datafusion::common::utils::SingleRowListArrayBuilder;
+
     use super::*;
+    use crate::RowCall;
+    use crate::arguments::CONVERTED_ELEMENTS;
     use crate::signature::Kind;
+
+    /// The array of the numbers from 1 to `last`.
+    fn numbers(last: i32) -> ScalarValue {
+        let items = Arc::new(Int32Array::from_iter_values(1..=last));
+        SingleRowListArrayBuilder::new(items).build_list_scalar()
+    }
+
+    /// The result of a call for one row, and how many elements of arrays it has converted.
+    fn counted(name: &str, values: &[&ScalarValue], returns: DataType) -> (ScalarValue, usize) {
+        let function = ALL.iter().find(|function| function.name() == name).expect("known");
+        let field = |data_type| Arc::new(Field::new("", data_type, true));
+        let fields: Vec<_> = values.iter().map(|value| field(value.data_type())).collect();
+        let (constants, options) = (vec![None; values.len()], ConfigOptions::default());
+        let call = RowCall::new(function, &fields, &constants, &field(returns), &options);
+        CONVERTED_ELEMENTS.set(0);
+        (call.expect("resolved").invoke(values).expect("a result"), CONVERTED_ELEMENTS.get())
+    }
+
+    #[test]
+    fn the_functions_of_a_loop_over_an_array_do_not_convert_its_elements() {
+        let array = numbers(1_000);
+        for (name, values, expected, converted) in [
+            ("array_subscript", vec![&array, &700.into()], 700.into(), 0),
+            ("array_length", vec![&array, &1.into()], 1_000.into(), 0),
+            ("array_upper", vec![&array, &1.into()], 1_000.into(), 0),
+            ("cardinality", vec![&array], 1_000.into(), 0),
+            ("array_append", vec![&array, &1_001.into()], numbers(1_001), 0),
+            ("array_remove", vec![&array, &1_000.into()], numbers(999), 1_000),
+        ] {
+            assert_eq!(
+                counted(name, &values, expected.data_type()),
+                (expected, converted),
+                "{name}"
+            );
+        }
+    }
 
     #[test]
     fn every_signature_is_understood() {
