@@ -28,6 +28,7 @@ mod plan;
 mod plpgsql;
 mod prepared;
 mod query;
+mod reply;
 mod rewrite;
 mod row_plan;
 mod sequence_references;

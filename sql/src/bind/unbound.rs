@@ -146,16 +146,20 @@ impl<'a> Unbound<'a> {
         scope: &Scope,
         parameters: &Parameters,
     ) -> Result<Arc<Bound>, SqlError> {
-        self.bind_for(scope, parameters.planned_types())
+        self.bind_for(scope, parameters.each_planned_type())
     }
 
-    fn bind_for(&self, scope: &Scope, types: Vec<ParameterType>) -> Result<Arc<Bound>, SqlError> {
-        let bind = || Binder::new(&types).statement(scope, self);
-        match self.prepared {
-            Some((statement, last)) => {
-                last.get(scope, CacheKey::new(scope, statement.shared_sql(), types.clone()), bind)
-            }
-            None => bind().map(Arc::new),
+    fn bind_for(
+        &self,
+        scope: &Scope,
+        types: impl Iterator<Item = ParameterType> + Clone,
+    ) -> Result<Arc<Bound>, SqlError> {
+        let bind = || Binder::new(&types.clone().collect::<Vec<_>>()).statement(scope, self);
+        let Some((statement, last)) = self.prepared else { return bind().map(Arc::new) };
+        let text = statement.shared_sql();
+        match last.get(scope.basis(), &text, types.clone()) {
+            Some(bound) => Ok(bound),
+            None => last.replace(scope, CacheKey::new(scope, text, types.clone().collect()), bind),
         }
     }
 
@@ -165,7 +169,9 @@ impl<'a> Unbound<'a> {
         scope: &Scope,
         given: Vec<Option<PgType>>,
     ) -> Result<(Vec<PgType>, Option<Arc<[ColumnDescription]>>), SqlError> {
-        let planned = |types: &[PgType]| types.iter().map(|it| (*it, it.arrow_type())).collect();
+        let planned = |types: &[PgType]| -> Vec<_> {
+            types.iter().map(|it| (*it, it.arrow_type())).collect()
+        };
         let mut types: Vec<_> = given.iter().map(|it| it.unwrap_or(PgType::Unknown)).collect();
         if given.contains(&None) {
             let infer = || Binder::infer(scope, self, Inference::new(given)).map(Inferred);
@@ -177,7 +183,7 @@ impl<'a> Unbound<'a> {
                 None => infer()?.0,
             };
         }
-        let bound = self.bind_for(scope, planned(&types))?;
+        let bound = self.bind_for(scope, planned(&types).into_iter())?;
         let result = bound.main().result().map(|source| source.shape(scope)).transpose()?;
         Ok((types, result.map(|shape| Arc::clone(&shape.columns))))
     }

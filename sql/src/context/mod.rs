@@ -38,6 +38,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
+use datafusion::common::ScalarValue;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::planner::ExprPlanner;
@@ -59,6 +61,9 @@ use self::transaction::Block;
 use crate::activity::Observer;
 use crate::exec::cursors::Cursors;
 use crate::exec::scan::HighWater;
+use crate::expr::Inputs;
+use crate::plan::Parameters;
+use crate::plan::cache::{Basis, Cached, Pinned};
 use crate::plan::resources::expr_planners;
 use crate::plan::scope::{LazyState, Spent};
 use crate::plan::{Relations, Resources, Scope, privileges, views};
@@ -144,7 +149,7 @@ pub(crate) struct StatementContext {
     pub(crate) retried: RetryCounter,
     pub(crate) monitor: TransactionMonitor,
     /// DataFusion's state with this session's functions, for one snapshot and epoch.
-    prepared_state: Mutex<Option<PreparedState>>,
+    prepared_state: Mutex<Option<Arc<PreparedState>>>,
     cursors: Cursors,
     pub(crate) statements: NamedStatements,
     /// By procedure, how many more calls Calvin does not re-execute.
@@ -173,7 +178,6 @@ pub(crate) struct StatementContext {
     temporary_schema: Option<String>,
 }
 
-#[derive(Clone)]
 struct PreparedState {
     catalog: u64,
     /// The version of the catalog that `authority` is from.
@@ -353,27 +357,54 @@ impl StatementContext {
         }
     }
 
-    fn scope_in(&self, snapshot: Arc<CatalogSnapshot>) -> Scope {
-        let prepared = self.state_for(&snapshot);
+    /// What [`Pinned::get`] returns in [`Self::scope`], without the cost of building that.
+    pub(crate) fn pinned<T: Cached>(
+        &self,
+        pinned: &Pinned<T>,
+        text: &Arc<str>,
+        parameters: &Parameters,
+    ) -> Option<Arc<T>> {
+        let (resources, snapshot) = (&self.resources, &self.catalog());
+        let (settings, reads_past) =
+            (&self.state_for(snapshot).settings, self.reads_as_of().is_some());
+        let basis = Basis { resources, snapshot, settings, reads_past };
+        pinned.get(basis, text, parameters.each_planned_type())
+    }
+
+    /// The inputs of an expression that calls no routine.
+    pub(crate) fn inputs(&self, parameters: Vec<ScalarValue>) -> Inputs {
+        let (now, format) = (self.now().timestamp_micros(), self.format());
+        Inputs { parameters, now, format, routines: Arc::default() }
+    }
+
+    /// The value of `now()`.
+    fn now(&self) -> DateTime<Utc> {
         let began = self.block.as_ref().map(|block| block.began);
+        began.unwrap_or_else(|| self.resources.tablets.now().middle()).to_utc()
+    }
+
+    fn scope_in(&self, snapshot: Arc<CatalogSnapshot>) -> Scope {
+        #[cfg(test)]
+        crate::tests::SCOPES.set(crate::tests::SCOPES.get() + 1);
+        let prepared = self.state_for(&snapshot);
         Scope {
             resources: Arc::clone(&self.resources),
             snapshot,
-            relations: prepared.relations,
-            authority: prepared.authority,
+            relations: Arc::clone(&prepared.relations),
+            authority: prepared.authority.clone(),
             written: None,
             used: None,
-            session: prepared.state,
+            session: Arc::clone(&prepared.state),
             own: OnceLock::new(),
-            now: began.unwrap_or_else(|| self.resources.tablets.now().middle()).to_utc(),
-            database: prepared.database,
-            search_path: prepared.search_path,
-            settings: prepared.settings,
-            format: prepared.format,
+            now: self.now(),
+            database: Arc::clone(&prepared.database),
+            search_path: Arc::clone(&prepared.search_path),
+            settings: Arc::clone(&prepared.settings),
+            format: prepared.format.clone(),
             constants: None,
             within: views::Within::default(),
             with_names: Vec::new(),
-            planners: prepared.planners,
+            planners: Arc::clone(&prepared.planners),
             numbers: Arc::clone(&self.numbers),
             catalog: Arc::clone(self.catalog_cache()),
             planning: Arc::clone(&self.planning),
@@ -385,7 +416,7 @@ impl StatementContext {
         }
     }
 
-    fn state_for(&self, snapshot: &Arc<CatalogSnapshot>) -> PreparedState {
+    fn state_for(&self, snapshot: &Arc<CatalogSnapshot>) -> Arc<PreparedState> {
         let privileges = self.privileges();
         let version = privileges.as_ref().map(|own| own.version);
         let is_limited =
@@ -399,7 +430,7 @@ impl StatementContext {
             && cached.is_limited == is_limited
         {
             snapshot.repeat(&cached.lookups);
-            return cached.clone();
+            return Arc::clone(cached);
         }
         let (format, mut search_path) = (self.format(), self.settings.search_path(self.user()));
         let (authority, lookups) = snapshot.capture(|| {
@@ -446,8 +477,7 @@ impl StatementContext {
             fast_path: self.settings.is_on("meridian.fast_path"),
             format,
         };
-        *cached = Some(fresh.clone());
-        fresh
+        Arc::clone(cached.insert(Arc::new(fresh)))
     }
 
     /// How values are written for the client.

@@ -36,6 +36,18 @@ impl Output {
         }
     }
 
+    /// Keeps the columns at these positions.
+    pub(crate) fn project(self, columns: Arc<[usize]>) -> Self {
+        match self {
+            Self::Rows(rows) => {
+                Self::Rows(rows.map_ok(move |row| projection(&row, &columns)).boxed())
+            }
+            Self::Batches(batches) => {
+                Self::Batches(batches.map(move |batch| Ok(batch?.project(&columns)?)).boxed())
+            }
+        }
+    }
+
     /// A batch never waits for more than its first row.
     pub(crate) fn into_batches(self, schema: &SchemaRef) -> Batches {
         let (mut rows, mut ready) = match self {
@@ -54,6 +66,10 @@ impl Output {
         });
         batches.boxed()
     }
+}
+
+fn projection(row: &[ScalarValue], columns: &[usize]) -> Row {
+    columns.iter().map(|at| row[*at].clone()).collect()
 }
 
 pub(crate) fn rows_of(batch: RecordBatch) -> impl Iterator<Item = Result<Row>> {
@@ -125,14 +141,30 @@ impl RowSet {
         self.compacted_bytes
     }
 
+    /// Whether all rows that were pushed take more bytes as batches. It builds one only if they may.
+    pub(crate) fn exceeds(&mut self, limit: usize) -> Result<bool> {
+        if self.compacted_bytes + self.tail_bytes > limit && !self.tail.is_empty() {
+            self.compact_and_count()?;
+        }
+        Ok(self.compacted_bytes > limit)
+    }
+
     pub(crate) fn push(&mut self, row: Row) -> Result<()> {
         self.tail_bytes += row.iter().map(ScalarValue::size).sum::<usize>();
         self.tail.push(row);
         if self.tail.len() == BATCH_ROWS || self.tail_bytes > BATCH_BYTES {
-            self.compact()?;
-            self.compacted_bytes += self.batches.last().map_or(0, size_of_rows);
+            self.compact_and_count()?;
         }
         Ok(())
+    }
+
+    /// Adds the rows of another set with the same schema.
+    pub(crate) fn append(&mut self, other: Self) -> Result<()> {
+        if !other.batches.is_empty() && !self.tail.is_empty() {
+            self.compact()?;
+        }
+        self.batches.extend(other.batches);
+        other.tail.into_iter().try_for_each(|row| self.push(row))
     }
 
     /// Returns its rows, and is empty afterwards.
@@ -140,7 +172,15 @@ impl RowSet {
         std::mem::replace(self, Self::new(&self.schema))
     }
 
+    fn compact_and_count(&mut self) -> Result<()> {
+        self.compact()?;
+        self.compacted_bytes += self.batches.last().map_or(0, size_of_rows);
+        Ok(())
+    }
+
     fn compact(&mut self) -> Result<()> {
+        #[cfg(test)]
+        crate::tests::BATCHES.set(crate::tests::BATCHES.get() + 1);
         let mut rows: Vec<_> = self.tail.drain(..).map(Vec::into_iter).collect();
         let column = |field: &FieldRef| {
             column_of(rows.iter_mut().filter_map(Iterator::next).collect(), field.data_type())
@@ -156,9 +196,23 @@ impl RowSet {
         self.batches.into_iter().flat_map(rows_of).chain(self.tail.into_iter().map(Ok))
     }
 
+    /// Whether its rows are faster to use singly than as a batch.
+    pub(crate) fn is_small(&self) -> bool {
+        self.batches.is_empty() && self.tail.len() < MANY_ROWS
+    }
+
+    /// Some columns of its rows, as batches if those are many.
+    pub(crate) fn project(&self, columns: &Arc<[usize]>) -> Result<Output> {
+        if !self.is_small() {
+            return Ok(self.clone().into_output()?.project(Arc::clone(columns)));
+        }
+        let rows: Vec<_> = self.tail.iter().map(|row| Ok(projection(row, columns))).collect();
+        Ok(Output::Rows(stream::iter(rows).boxed()))
+    }
+
     /// Its rows, as batches if they are many.
     pub(crate) fn into_output(self) -> Result<Output> {
-        Ok(match self.batches.is_empty() && self.tail.len() < MANY_ROWS {
+        Ok(match self.is_small() {
             true => Output::Rows(stream::iter(self.tail).map(Ok).boxed()),
             false => Output::Batches(stream::iter(self.into_batches()?).map(Ok).boxed()),
         })

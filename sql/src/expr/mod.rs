@@ -18,5 +18,5 @@ pub(crate) use inputs::{Input, Inputs};
 pub(crate) use kernel::CAST;
 pub(crate) use lowered::{Lowered, MANY_ROWS};
 pub(crate) use routine::{Request, Routine, Routines};
-pub(crate) use row::{Row, RowExpr, column_of, value_at};
+pub(crate) use row::{Row, RowExpr, column_of, value_at, with_type};
 pub(crate) use trigger_call::TriggerCall;

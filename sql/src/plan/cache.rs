@@ -5,11 +5,11 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use lru::LruCache;
-use meridian_sql_catalog::Lookups;
+use meridian_sql_catalog::{CatalogSnapshot, Lookups};
 use meridian_sql_types::SqlError;
 
-use super::Scope;
 use super::parameters::ParameterType;
+use super::{Resources, Scope};
 
 const CAPACITY: NonZeroUsize = NonZeroUsize::new(2_048).unwrap();
 /// Longer texts are not cached: they are bulk inserts and the like.
@@ -28,6 +28,15 @@ pub(crate) struct CacheKey {
     reads_past: bool,
 }
 
+/// The part of a [`Scope`] that decides whether a cached value is valid in it.
+#[derive(Clone, Copy)]
+pub(crate) struct Basis<'b> {
+    pub(crate) resources: &'b Resources,
+    pub(crate) snapshot: &'b CatalogSnapshot,
+    pub(crate) settings: &'b Arc<str>,
+    pub(crate) reads_past: bool,
+}
+
 impl CacheKey {
     /// The key for what is made of a table or a routine.
     pub(crate) fn of_object(scope: &Scope, id: u64) -> Self {
@@ -39,14 +48,32 @@ impl CacheKey {
         text: impl Into<Arc<str>>,
         parameters: Vec<ParameterType>,
     ) -> Self {
+        let Basis { resources, snapshot, settings, reads_past } = scope.basis();
         Self {
-            node: Arc::as_ptr(&scope.resources).addr(),
-            catalog: scope.snapshot.version,
+            node: std::ptr::from_ref(resources).addr(),
+            catalog: snapshot.version,
             text: text.into(),
             parameters,
-            settings: Arc::clone(&scope.settings),
-            reads_past: scope.past.is_some(),
+            settings: Arc::clone(settings),
+            reads_past,
         }
+    }
+
+    /// Whether [`Self::new`] would return this key.
+    fn matches(
+        &self,
+        basis: Basis<'_>,
+        wanted: &Arc<str>,
+        given: impl Iterator<Item = ParameterType>,
+    ) -> bool {
+        let Self { node, catalog, text, parameters, settings, reads_past } = self;
+        let is_same = |one: &Arc<str>, other: &Arc<str>| Arc::ptr_eq(one, other) || one == other;
+        *node == std::ptr::from_ref(basis.resources).addr()
+            && *catalog == basis.snapshot.version
+            && *reads_past == basis.reads_past
+            && is_same(text, wanted)
+            && is_same(settings, basis.settings)
+            && given.eq(parameters.iter().cloned())
     }
 }
 
@@ -74,6 +101,11 @@ impl Default for Cache {
 }
 
 impl Scope {
+    pub(crate) fn basis(&self) -> Basis<'_> {
+        let Self { resources, snapshot, settings, past, .. } = self;
+        Basis { resources, snapshot, settings, reads_past: past.is_some() }
+    }
+
     /// Returns a cached value and repeats its lookups, or else makes the value.
     pub(crate) fn cached<T: Cached>(
         &self,
@@ -109,21 +141,31 @@ impl<T> Default for Pinned<T> {
 }
 
 impl<T: Cached> Pinned<T> {
-    /// As [`Scope::cached`].
+    /// Returns the value and repeats its lookups, if it was made for this text and such parameters.
     pub(crate) fn get(
+        &self,
+        basis: Basis<'_>,
+        text: &Arc<str>,
+        parameters: impl Iterator<Item = ParameterType>,
+    ) -> Option<Arc<T>> {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, value, lookups) =
+            last.as_ref().filter(|(key, ..)| key.matches(basis, text, parameters))?;
+        basis.snapshot.repeat(lookups);
+        Some(Arc::clone(value))
+    }
+
+    /// Replaces the value by that of [`Scope::cached`].
+    pub(crate) fn replace(
         &self,
         scope: &Scope,
         key: CacheKey,
         make: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<Arc<T>, SqlError> {
-        let last = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, value, lookups)) = last().as_ref().filter(|(known, ..)| *known == key) {
-            scope.snapshot.repeat(lookups);
-            return Ok(Arc::clone(value));
-        }
         let (value, lookups) = scope.snapshot.capture(|| scope.cached(key.clone(), make));
         let value = value?;
-        *last() = value.is_reusable().then(|| (key, Arc::clone(&value), lookups));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
+            value.is_reusable().then(|| (key, Arc::clone(&value), lookups));
         Ok(value)
     }
 }

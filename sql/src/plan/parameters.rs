@@ -88,11 +88,15 @@ pub(crate) struct Parameters {
 impl Parameters {
     /// The types that a statement is bound for.
     pub(crate) fn planned_types(&self) -> Vec<ParameterType> {
+        self.each_planned_type().collect()
+    }
+
+    pub(crate) fn each_planned_type(&self) -> impl Iterator<Item = ParameterType> + Clone {
         let planned = |(pg_type, value): (&PgType, &ScalarValue)| {
             let is_untyped = value.is_null() && !matches!(value, ScalarValue::Struct(_));
             (*pg_type, if is_untyped { pg_type.arrow_type() } else { value.data_type() })
         };
-        self.types.iter().zip(&self.values).map(planned).collect()
+        self.types.iter().zip(&self.values).map(planned)
     }
 }
 

@@ -174,6 +174,13 @@ impl Scalar {
     }
 
     /// Its row expression, if that is the same for all executions.
+    pub(crate) fn lowered(&self) -> Option<&Lowered> {
+        match &self.form {
+            Form::Lowered(expr) => Some(expr),
+            Form::Deferred(_) => None,
+        }
+    }
+
     pub(super) fn into_lowered(self) -> Option<Lowered> {
         match self.form {
             Form::Lowered(expr) => Some(expr),
@@ -212,10 +219,8 @@ impl<'e> Evaluator<'e> {
         row: &[ScalarValue],
     ) -> Result<ScalarValue, SqlError> {
         let value = match &scalar.form {
-            Form::Lowered(expr) => expr.row.evaluate(row, &self.inputs).await,
-            Form::Deferred(syntax) => {
-                self.lower(scalar, syntax)?.row.evaluate(row, &self.inputs).await
-            }
+            Form::Lowered(expr) => expr.evaluate(row, &self.inputs).await,
+            Form::Deferred(syntax) => self.lower(scalar, syntax)?.evaluate(row, &self.inputs).await,
         };
         value.map_err(|e| sql_error(&e))
     }

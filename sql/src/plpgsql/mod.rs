@@ -56,10 +56,10 @@ use meridian_sql_types::{PgType, SqlError};
 use self::program::Program;
 use crate::bind::Unbound;
 use crate::context::StatementContext;
-use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::plan::cache::{CacheKey, Cached};
 use crate::prepared::Prepared;
+use crate::reply::Reply;
 
 impl Cached for Program {}
 
@@ -136,7 +136,7 @@ pub(crate) trait Executor: Send + Sync {
         &'a mut self,
         prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,
-    ) -> BoxFuture<'a, Result<Outcome, SqlError>>;
+    ) -> BoxFuture<'a, Result<Reply, SqlError>>;
 }
 
 /// The program of a procedure, under the executor's current catalog and settings, if its role may run it.

@@ -52,7 +52,7 @@ impl<'s> Planned<'s> {
         match &self.executor {
             Operators::DataFusion(plan) => Survey::of(plan.as_ref()),
             Operators::Rows(_, Located::InMemory(_)) => Survey::default(),
-            Operators::Rows(plan, Located::Key(scan)) => {
+            Operators::Rows(plan, Located::Key(scan, _)) => {
                 Survey::of_parts(&scan.parts).and_others(plan.has_lookups())
             }
             Operators::Rows(plan, Located::Ranges(scan) | Located::Unordered(scan)) => {

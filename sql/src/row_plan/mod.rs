@@ -23,11 +23,12 @@ use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use futures::{StreamExt, TryStreamExt, future, stream};
+use meridian_sql_types::row::RowCodec;
 
 use self::lookup_join::LookupJoin;
 use self::sort::Sort;
 use self::table_read::TableRead;
-use crate::exec::rows::{Output, RowSet, Rows, batch_of, rows_of};
+use crate::exec::rows::{Output, Rows, batch_of, rows_of};
 use crate::exec::scan::operator::{Batches, Scan, limited};
 use crate::exec::scan::{ScanContext, ScanExec, point};
 use crate::expr::{Inputs, Lowered, MANY_ROWS, Row};
@@ -75,7 +76,7 @@ enum Step {
 pub(crate) enum Located {
     InMemory(Output),
     /// At most one row, by its primary key.
-    Key(Scan),
+    Key(Scan, RowCodec),
     Ranges(Box<ScanExec>),
     /// A scan that cannot return its rows in the order that the plan needs.
     Unordered(Box<ScanExec>),
@@ -86,7 +87,7 @@ impl Located {
     pub(crate) fn by_primary_key(&self) -> Option<&Scan> {
         match self {
             Self::InMemory(_) => None,
-            Self::Key(scan) => Some(scan),
+            Self::Key(scan, _) => Some(scan),
             Self::Ranges(scan) | Self::Unordered(scan) => {
                 scan.index().is_none().then(|| scan.scan())
             }
@@ -131,10 +132,11 @@ impl RowPlan {
             Leaf::Unit => {
                 Some(Located::InMemory(Output::Rows(stream::iter([Ok(Row::new())]).boxed())))
             }
-            Leaf::Supplied(slot, columns) => {
-                let rows = supplies.get(slot).cloned().map(RowSet::into_output).transpose()?;
-                rows.map(|rows| Located::InMemory(only(rows, Arc::clone(columns))))
-            }
+            Leaf::Supplied(slot, columns) => supplies
+                .get(slot)
+                .map(|rows| rows.project(columns))
+                .transpose()?
+                .map(Located::InMemory),
             Leaf::Table(read) => {
                 read.locate(scope, inputs).await?.filter(|it| self.suits(scope, read, it))
             }
@@ -179,7 +181,9 @@ impl RowPlan {
         let order = order.filter(|_| matches!(located, Located::Unordered(_)));
         let mut output = match located {
             Located::InMemory(rows) => rows,
-            Located::Key(scan) => point::get(scan, Arc::clone(&scope.resources.tablets), scans()?),
+            Located::Key(scan, codec) => {
+                point::get(scan, codec, Arc::clone(&scope.resources.tablets), scans()?)
+            }
             Located::Ranges(scan) | Located::Unordered(scan) => {
                 let batches = scan.cooperatively(scan.batches(scans()?)?).boxed();
                 match order {
@@ -191,7 +195,7 @@ impl RowPlan {
         for step in self.steps.iter().cloned() {
             let inputs = Arc::clone(inputs);
             output = match (step, output) {
-                (Step::Columns(columns), input) => only(input, columns),
+                (Step::Columns(columns), input) => input.project(columns),
                 (Step::Limit { skip, fetch }, Output::Batches(batches)) => {
                     Output::Batches(limited(skipping(batches, skip), fetch))
                 }
@@ -228,17 +232,6 @@ impl RowPlan {
     }
 }
 
-fn only(input: Output, columns: Arc<[usize]>) -> Output {
-    match input {
-        Output::Rows(rows) => Output::Rows(
-            rows.map_ok(move |row| columns.iter().map(|at| row[*at].clone()).collect()).boxed(),
-        ),
-        Output::Batches(batches) => {
-            Output::Batches(batches.map(move |batch| Ok(batch?.project(&columns)?)).boxed())
-        }
-    }
-}
-
 fn skipping(batches: Batches, mut rows: usize) -> Batches {
     let rest = batches.try_filter_map(move |batch| {
         let skipped = rows.min(batch.num_rows());
@@ -252,7 +245,7 @@ fn skipping(batches: Batches, mut rows: usize) -> Batches {
 fn filtered(rows: Rows, condition: Arc<Lowered>, inputs: Arc<Inputs>) -> Rows {
     let test = move |row: Row| {
         let (condition, inputs) = (Arc::clone(&condition), Arc::clone(&inputs));
-        async move { Ok((condition.row.evaluate(&row, &inputs).await? == true.into()).then_some(row)) }
+        async move { Ok((condition.evaluate(&row, &inputs).await? == true.into()).then_some(row)) }
     };
     rows.try_filter_map(test).boxed()
 }
@@ -263,7 +256,7 @@ fn projected(rows: Rows, list: Arc<[Lowered]>, inputs: Arc<Inputs>) -> Rows {
         async move {
             let mut values = Row::with_capacity(list.len());
             for expr in list.iter() {
-                values.push(expr.row.evaluate(&row, &inputs).await?);
+                values.push(expr.evaluate(&row, &inputs).await?);
             }
             Ok(values)
         }

@@ -123,13 +123,13 @@ impl TableRead {
 
     /// Finds the tablets to read. Returns `None` if DataFusion would find the first rows by an index.
     pub(super) async fn locate(&self, scope: &Scope, inputs: &Inputs) -> Result<Option<Located>> {
-        if let Some(key) = self.key(inputs) {
+        if let Some((key, whole)) = self.key(inputs).zip(self.key.as_ref()) {
             let scan = self.of_keys(
                 scope.resources.tablets.as_ref(),
                 vec![KeyRange::point(key)],
                 Vec::new(),
             );
-            return Ok(Some(Located::Key(scan.await?)));
+            return Ok(Some(Located::Key(scan.await?, whole.codec.clone())));
         }
         let filters = self.filters_for(inputs)?;
         let scan =

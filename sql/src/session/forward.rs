@@ -65,6 +65,7 @@ use crate::plan::{Parameters, Resources};
 use crate::plpgsql::{SentNotice, needs_gateway};
 use crate::prepared::{Original, Prepared, PreparedInner};
 use crate::query::routing::Route;
+use crate::reply::Reply;
 use crate::system::pg_catalog::Backend;
 use crate::tablets::serialization::{decode, encode, read_batch, write_batch};
 use crate::tablets::{Tablets, serialization};
@@ -437,7 +438,7 @@ async fn run(
         }
     };
     let outcome = match outcome {
-        Some(outcome) => outcome,
+        Some(reply) => reply.and_then(Reply::into_outcome),
         None => Err(session.interrupted("canceling statement due to user request").await),
     };
     let mut answers: Vec<_> =

@@ -12,8 +12,8 @@ use meridian_sql_types::{SqlError, SqlState};
 use super::Session;
 use crate::context::staleness::ReadStaleness;
 use crate::exec::scan::Reads;
-use crate::outcome::Outcome;
 use crate::prepared::Prepared;
+use crate::reply::Reply;
 
 fn retryable(error: SqlError) -> SqlError {
     if error.sqlstate != SqlState::SNAPSHOT_TOO_OLD {
@@ -30,12 +30,12 @@ impl Session {
     pub(super) fn report_lost_snapshot(
         &self,
         prepared: &Prepared,
-        result: Result<Outcome, SqlError>,
-    ) -> Result<Outcome, SqlError> {
+        result: Result<Reply, SqlError>,
+    ) -> Result<Reply, SqlError> {
         if !self.reads_the_present(&prepared.inner.statement) {
             return result;
         }
-        Ok(result.map_err(retryable)?.map_errors(retryable))
+        Ok(result.map_err(retryable)?.map_pending(|outcome| outcome.map_errors(retryable)))
     }
 
     fn reads_the_present(&self, statement: &Statement) -> bool {

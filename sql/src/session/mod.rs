@@ -1,6 +1,6 @@
 //! A client's session, which dispatches each statement to the module that runs it.
 //!
-//! A new statement gets an arm in `Session::run`. If sqlparser lacks its syntax, it becomes a
+//! A new statement gets an arm in `Session::run_utility`. If sqlparser lacks its syntax, it becomes a
 //! [`Command`] in the parser crate, with an arm in `Session::dispatch` or in `ddl`.
 
 mod auto_parameters;
@@ -55,6 +55,7 @@ use crate::context::{PortalSnapshot, Series, SessionParameters, StatementContext
 use crate::error_mapping::{panicked, sql_error};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Resources};
+use crate::reply::Reply;
 
 use crate::prepared::Prepared;
 use crate::query::routing::Route;
@@ -161,7 +162,9 @@ impl Session {
             let outcome =
                 timer.time(self.execute_untimed(prepared, parameters, series, seen)).await;
             let explain = self.context.conflict_explainer();
-            Ok(timer.follow(outcome.map_err(&explain)?.map_errors(explain)))
+            Ok(timer.follow(
+                outcome.and_then(Reply::into_outcome).map_err(&explain)?.map_errors(explain),
+            ))
         })
     }
 
@@ -172,7 +175,7 @@ impl Session {
         parameters: Vec<ScalarValue>,
         series: Series,
         portal_writes: Option<OwnWrites>,
-    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+    ) -> BoxFuture<'a, Result<Reply, SqlError>> {
         Box::pin(async move {
             let _busy = self.context.client().map(ClientSession::busy);
             let result = self.execute_statement(prepared, parameters, series, portal_writes).await;
@@ -187,9 +190,9 @@ impl Session {
         parameters: Vec<ScalarValue>,
         series: Series,
         portal_writes: Option<OwnWrites>,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         match prepared.statement().kind() {
-            Kind::Empty => return Ok(Outcome::Empty),
+            Kind::Empty => return Ok(Outcome::Empty.into()),
             Kind::Control(_) => {}
             Kind::Sql(_) | Kind::Copy(_) | Kind::Cursor(_) | Kind::Definition(_) => {
                 self.context.check_not_failed()?;
@@ -229,8 +232,8 @@ impl Session {
                 return run.await;
             };
             let deadline = env.moment().plus(timeout);
-            if let Ok(outcome) = env.timeout(timeout, run).await {
-                return Ok(until(outcome?, env, deadline));
+            if let Ok(reply) = env.timeout(timeout, run).await {
+                return Ok(reply?.map_pending(|outcome| until(outcome, env, deadline)));
             }
         }
         Err(self.interrupted("canceling statement due to statement timeout").await)
@@ -254,34 +257,36 @@ impl Session {
         Ok(())
     }
 
+    /// Each kind of statement has a box of its own, so that the futures above it stay small.
     async fn dispatch(
         &mut self,
         prepared: &Prepared,
         parameters: &Parameters,
         series: Series,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         let (statement, alone) =
             (prepared.statement(), series == Series::Alone && !self.context.in_block());
         if let Some(Command::Do(body)) = statement.command() {
-            return plpgsql::run_block(self, body, alone).await;
+            return Box::pin(plpgsql::run_block(self, body, alone)).await.map(Reply::from);
         }
-        match statement.kind() {
+        let outcome = match statement.kind() {
             Kind::Sql(ast) if !definitions::is_definition(statement) => {
-                self.run(prepared, ast, parameters, series).await
+                return self.run(prepared, ast, parameters, series).await;
             }
-            Kind::Control(control) => self.context.control(control, series).await,
-            Kind::Copy(copying) => self.run_copy(copying, series).await,
+            Kind::Control(control) => Box::pin(self.context.control(control, series)).await,
+            Kind::Copy(copying) => Box::pin(self.run_copy(copying, series)).await,
             Kind::Cursor(cursor) => {
                 let text = prepared.inner.statement.shared_sql();
-                let outcome = self.run_cursor(text, cursor, parameters, series).await?;
-                same_columns(prepared, &outcome)?;
-                Ok(outcome)
+                let reply =
+                    Box::pin(self.run_cursor(text, cursor, parameters, series)).await?.into();
+                return same_columns(prepared, &reply).map(|()| reply);
             }
             Kind::Sql(_) | Kind::Definition(_) => {
                 Box::pin(definitions::run(&mut self.context, &self.host, statement, alone)).await
             }
             Kind::Empty => Ok(Outcome::Empty),
-        }
+        };
+        outcome.map(Reply::from)
     }
 
     async fn run_write(
@@ -290,7 +295,7 @@ impl Session {
         write: &Unbound<'_>,
         parameters: &Parameters,
         series: Series,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         self.context.check_may_write(write.verb())?;
         if series == Series::Part {
             self.context.open_series();
@@ -301,9 +306,9 @@ impl Session {
                 Box::pin(Route::of_write(&self.context.scope(), write, parameters)).await
             && let Some(outcome) = Box::pin(self.forward(prepared, parameters, route)).await?
         {
-            return Ok(outcome);
+            return Ok(outcome.into());
         }
-        write::run(&mut self.context, write, parameters).await
+        Box::pin(write::run(&mut self.context, write, parameters)).await
     }
 
     async fn run_query(
@@ -315,14 +320,14 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         if let Some(call) = cluster_call(query) {
             self.context.require_superuser("change the cluster")?;
-            return call.run(&mut self.context, parameters).await;
+            return Box::pin(call.run(&mut self.context, parameters)).await;
         }
         let past = self.context.begin_in_the_past(prepared.statement()).await?;
         if !past && (series == Series::Part || !query.locks.is_empty()) {
             self.context.open_series();
         }
         self.context.use_block().await?;
-        let outcome = query::select(&mut self.context, statement, parameters).await;
+        let outcome = Box::pin(query::select(&mut self.context, statement, parameters)).await;
         if past {
             self.context.end_in_the_past();
         }
@@ -357,16 +362,33 @@ impl Session {
         ast: &ast::Statement,
         parameters: &Parameters,
         series: Series,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         if let Some(statement) = prepared.unbound() {
-            let outcome = match statement.as_query() {
+            let reply = match statement.as_query() {
                 Some(query) => {
-                    self.run_query(prepared, (&statement, query), parameters, series).await?
+                    self.run_query(prepared, (&statement, query), parameters, series).await?.into()
                 }
                 None => self.run_write(prepared, &statement, parameters, series).await?,
             };
-            return same_columns(prepared, &outcome).map(|()| outcome);
+            return same_columns(prepared, &reply).map(|()| reply);
         }
+        match ast {
+            ast::Statement::Call(call) => {
+                Box::pin(self.run_call(prepared, call, parameters, series)).await
+            }
+            _ => Box::pin(self.run_utility(prepared, ast, parameters, series)).await,
+        }
+        .map(Reply::from)
+    }
+
+    /// Runs a statement that is neither a query, a write nor a CALL.
+    async fn run_utility(
+        &mut self,
+        prepared: &Prepared,
+        ast: &ast::Statement,
+        parameters: &Parameters,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
         match ast {
             ast::Statement::Explain { .. } => match self.explained_execute(ast).await? {
                 Some((ast, parameters)) => {
@@ -379,7 +401,6 @@ impl Session {
             | ast::Statement::Deallocate { .. } => {
                 self.run_kept(prepared.inner.client_text.clone(), ast, series).await
             }
-            ast::Statement::Call(call) => self.run_call(prepared, call, parameters, series).await,
             other => {
                 if series == Series::Part {
                     self.context.open_series();
@@ -444,7 +465,7 @@ impl Session {
         let outcome = match Unbound::of(&statement) {
             Some(write) if write.writes() => {
                 self.context.check_may_write(write.verb())?;
-                write::run(&mut self.context, &write, &none).await?
+                write::run(&mut self.context, &write, &none).await?.into_outcome()?
             }
             Some(query) => query::select(&mut self.context, &query, &none).await?,
             None => return Err(SqlError::syntax("COPY ... TO takes a query in parentheses")),

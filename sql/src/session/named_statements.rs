@@ -161,7 +161,7 @@ impl Session {
             }
             ast::Statement::Execute { .. } => {
                 let (prepared, values) = Box::pin(self.bound(statement)).await?;
-                self.execute_untimed(&prepared, values, series, None).await
+                self.execute_untimed(&prepared, values, series, None).await?.into_outcome()
             }
             ast::Statement::Deallocate { name, .. } => {
                 if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {

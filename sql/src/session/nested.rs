@@ -19,6 +19,7 @@ use crate::outcome::Outcome;
 use crate::plan::Parameters;
 use crate::plpgsql::{self, Executor};
 use crate::prepared::{Prepared, PreparedInner};
+use crate::reply::Reply;
 use crate::{explain, query, write};
 
 /// The calling statement has opened the transaction block. It also confirms the catalog lookups,
@@ -57,11 +58,13 @@ impl Executor for Nested<'_> {
         &'a mut self,
         prepared: &'a Prepared,
         values: Vec<ScalarValue>,
-    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+    ) -> BoxFuture<'a, Result<Reply, SqlError>> {
         Box::pin(async move {
             let parameters = prepared.arguments(values);
             let Some(statement) = prepared.unbound() else {
-                return Box::pin(self.run_utility(prepared.statement(), &parameters)).await;
+                return Box::pin(self.run_utility(prepared.statement(), &parameters))
+                    .await
+                    .map(Reply::from);
             };
             loop {
                 let point = self.context.restart_point();
@@ -80,7 +83,7 @@ impl Nested<'_> {
         &mut self,
         statement: &Unbound<'_>,
         parameters: &Parameters,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         match statement.as_query().map(cluster_call) {
             None => {
                 self.context.check_may_write(statement.verb())?;
@@ -88,9 +91,11 @@ impl Nested<'_> {
             }
             Some(Some(call)) => {
                 self.context.require_superuser("change the cluster")?;
-                Box::pin(call.run(self.context, parameters)).await
+                Box::pin(call.run(self.context, parameters)).await.map(Reply::from)
             }
-            Some(None) => query::select(self.context, statement, parameters).await,
+            Some(None) => {
+                Box::pin(query::select(self.context, statement, parameters)).await.map(Reply::from)
+            }
         }
     }
 

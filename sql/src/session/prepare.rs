@@ -13,10 +13,10 @@ use meridian_sql_types::{ColumnDescription, PgType, SqlError};
 use super::auto_parameters::Parameterized;
 use super::{Session, describe, utility};
 use crate::error_mapping::panicked;
-use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::plpgsql;
 use crate::prepared::{Original, Prepared, PreparedInner};
+use crate::reply::Reply;
 
 impl Session {
     /// Finds out the types of a statement's parameters and result.
@@ -170,8 +170,8 @@ impl Session {
 }
 
 /// A result that no longer is what the client was told would break it.
-pub(super) fn same_columns(prepared: &Prepared, outcome: &Outcome) -> Result<(), SqlError> {
-    let (Some(told), Outcome::Rows { columns, .. }) = (&prepared.inner.columns, outcome) else {
+pub(super) fn same_columns(prepared: &Prepared, reply: &Reply) -> Result<(), SqlError> {
+    let (Some(told), Some(columns)) = (&prepared.inner.columns, reply.columns()) else {
         return Ok(());
     };
     let same = told.len() == columns.len()

@@ -10,8 +10,8 @@ use meridian_sql_types::{PgType, SqlError};
 
 use super::Session;
 use crate::context::Series;
-use crate::outcome::Outcome;
 use crate::prepared::Prepared;
+use crate::reply::Reply;
 use crate::tablets::backoff::Backoff;
 
 impl Session {
@@ -20,9 +20,9 @@ impl Session {
         prepared: &Prepared,
         values: &[ScalarValue],
         series: Series,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         if let Kind::Control(control) = prepared.statement().kind() {
-            return self.context.control(control, series).await;
+            return Box::pin(self.context.control(control, series)).await.map(Reply::from);
         }
         let mut again: Option<Backoff> = None;
         loop {
@@ -57,7 +57,7 @@ impl Session {
         prepared: &Prepared,
         values: &[ScalarValue],
         series: Series,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<Reply, SqlError> {
         // Automatic parameters have the types that the columns had when the statement was prepared.
         let original = prepared.inner.original.as_ref();
         let outdated = original.filter(|it| it.catalog != self.context.catalog().version);

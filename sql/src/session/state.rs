@@ -10,9 +10,10 @@ use meridian_sql_types::{Notice, PgType, SessionFormat, SqlError, SqlState};
 use super::{Session, timing};
 use crate::context::{Series, StatementContext};
 use crate::ddl;
-use crate::outcome::{Outcome, TransactionStatus};
+use crate::outcome::TransactionStatus;
 use crate::plpgsql::Executor;
 use crate::prepared::Prepared;
+use crate::reply::Reply;
 
 impl Session {
     /// How values are written for the client.
@@ -170,7 +171,7 @@ impl Executor for Session {
         &'a mut self,
         prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,
-    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+    ) -> BoxFuture<'a, Result<Reply, SqlError>> {
         self.execute_untimed(prepared, parameters, Series::Part, None)
     }
 }

@@ -15,10 +15,12 @@ mod interleave;
 mod joins;
 mod limits;
 mod queries;
+mod routine_costs;
 mod sessions;
 mod transactions;
 mod views;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
@@ -184,6 +186,13 @@ async fn collect(result: Result<Outcome, SqlError>, lines: &mut Vec<String>) -> 
         }
     }
     None
+}
+
+thread_local! {
+    /// How many batches this thread has built from single rows.
+    pub(crate) static BATCHES: Cell<u64> = const { Cell::new(0) };
+    /// How many scopes it has built.
+    pub(crate) static SCOPES: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Runs a scenario over a fresh engine in virtual time.

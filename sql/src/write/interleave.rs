@@ -17,16 +17,17 @@ use super::changes::Changes;
 use super::triggers::Firing;
 use super::violations::violation;
 use super::work::{LOOKUPS, Work, collect};
-use crate::bind::Operation;
+use crate::bind::{BoundTable, Operation};
 use crate::error_mapping::QueryError;
 use crate::exec::scan::operator::{Scan, Visits, read};
 use crate::exec::scan::provider::locate;
 
 /// A statement's table, and what looking around it needs.
 pub(super) struct Place<'s> {
-    pub(super) work: &'s Work<'s>,
-    pub(super) snapshot: &'s CatalogSnapshot,
-    pub(super) table: &'s TableInfo,
+    work: &'s Work<'s>,
+    snapshot: &'s CatalogSnapshot,
+    table: &'s TableInfo,
+    codec: &'s RowCodec,
 }
 
 /// Looks at the rows above those that are added and below those that are taken away. With
@@ -45,7 +46,11 @@ pub(super) async fn look(
     place.look_at(&added, &gone, cascade, changes).await
 }
 
-impl Place<'_> {
+impl<'s> Place<'s> {
+    pub(super) fn new(work: &'s Work<'s>, table: &'s BoundTable) -> Self {
+        Self { work, snapshot: &work.scope.snapshot, table: &table.info, codec: &table.codec }
+    }
+
     /// The same for rows given by their keys.
     pub(super) async fn look_at(
         &self,
@@ -65,10 +70,9 @@ impl Place<'_> {
         let Some(interleaved) = self.table.interleaved else {
             return Ok(());
         };
-        let codec = codec::row_codec(self.table)?;
         let mut above = BTreeSet::new();
         for key in added {
-            above.insert(codec.key_above(key, interleaved.parent, interleaved.parent_key)?);
+            above.insert(self.codec.key_above(key, interleaved.parent, interleaved.parent_key)?);
         }
         if above.is_empty() {
             return Ok(());
@@ -81,7 +85,7 @@ impl Place<'_> {
         for keys in above.chunks(LOOKUPS) {
             for (key, exists) in keys.iter().zip(self.work.lock_keys(keys).await?) {
                 if !exists {
-                    return Err(self.missing(&codec, key).into());
+                    return Err(self.missing(key).into());
                 }
             }
         }
@@ -97,9 +101,9 @@ impl Place<'_> {
         cascade: bool,
         changes: &mut Changes,
     ) -> Result<(), QueryError> {
-        let codec = codec::row_codec(self.table)?;
         for child in self.snapshot.children(table.id) {
-            let below = |key: &Vec<u8>| codec.prefix_below(key, child.id).map(KeyRange::prefix);
+            let below =
+                |key: &Vec<u8>| self.codec.prefix_below(key, child.id).map(KeyRange::prefix);
             let ranges = gone.iter().map(below).collect::<Result<Vec<_>, _>>()?;
             let on_delete = child.interleaved.map(|interleaved| interleaved.on_delete);
             let cascade = cascade && on_delete == Some(OnDelete::Cascade);
@@ -179,7 +183,7 @@ impl Place<'_> {
     }
 
     /// `23503` for a row without a row above it.
-    fn missing(&self, codec: &RowCodec, above: &[u8]) -> SqlError {
+    fn missing(&self, above: &[u8]) -> SqlError {
         let (table, parent) = (self.table, self.snapshot.parent(self.table));
         let parent_name = parent.map_or("", |parent| parent.name.as_str());
         let message = format!(
@@ -193,7 +197,7 @@ impl Place<'_> {
         ));
         let values = parent
             .and_then(|parent| codec::row_codec(parent).ok()?.decode_key(above).ok())
-            .and_then(|values| codec.describe_values(&values, &SessionFormat::default()).ok());
+            .and_then(|values| self.codec.describe_values(&values, &SessionFormat::default()).ok());
         match values {
             Some(key) => {
                 error.detail(format!("Key {key} is not present in table \"{parent_name}\"."))

@@ -277,9 +277,7 @@ impl Orphans {
             }
         }
         let (added, gone) = (Vec::from_iter(&after - &before), Vec::from_iter(&before - &after));
-        Place { work, snapshot: &work.scope.snapshot, table: &child.info }
-            .look_at(&added, &gone, deletes, changes)
-            .await
+        Place::new(work, child).look_at(&added, &gone, deletes, changes).await
     }
 
     /// The same row by row, each in the transaction before the next trigger fires. A deletion has no rules.
@@ -314,7 +312,7 @@ impl Orphans {
             }
             changes.write(child, Some((key, &old)), new.as_deref())?;
             firing.after_row([Some(&old), new.as_deref()]).await?;
-            let place = Place { work, snapshot: &work.scope.snapshot, table: &child.info };
+            let place = Place::new(work, child);
             look(&place, changes, rules.is_none()).await?;
             flush_for_trigger(work, changes).await?;
         }

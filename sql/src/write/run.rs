@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
@@ -11,12 +10,12 @@ use meridian_txn::TxnError;
 use super::copy_from::CopiedRows;
 use super::violations::duplicate;
 use super::work::{Work, Written};
-use crate::bind::{Shape, Unbound};
+use crate::bind::Unbound;
 use crate::context::{StatementContext, TableUse};
 use crate::error_mapping::{QueryError, Staleness, depends_on_rows};
 use crate::expr::Routine;
-use crate::outcome::Outcome;
 use crate::plan::Parameters;
+use crate::reply::Reply;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
 
@@ -36,17 +35,11 @@ pub(crate) async fn run(
     context: &mut StatementContext,
     statement: &Unbound<'_>,
     parameters: &Parameters,
-) -> Result<Outcome, SqlError> {
-    let written =
+) -> Result<Reply, SqlError> {
+    let Written { count, returned } =
         write(context, &Invocation { statement: *statement, parameters, copied: None }).await?;
     let tag = Some(statement.verb()).filter(|it| *it != "INSERT").unwrap_or("INSERT 0");
-    Ok(match written.returned {
-        None => Outcome::Done { tag: format!("{tag} {}", written.count) },
-        Some((Shape { columns, .. }, batches)) => {
-            let batches = futures::stream::iter(batches.into_iter().map(Ok)).boxed();
-            Outcome::Rows { columns, batches, tag, counted: true }
-        }
-    })
+    Ok(Reply::Written { tag, count, returned })
 }
 
 /// The same for EXPLAIN ANALYZE and schema changes. Returns how many rows were written.
@@ -61,7 +54,7 @@ pub(crate) async fn count(
 async fn write(context: &mut StatementContext, call: &Invocation<'_>) -> Result<Written, SqlError> {
     match context.block_txn().cloned() {
         Some(txn) => run_in(context, &txn, call).await,
-        None => run_alone(context, call).await,
+        None => Box::pin(run_alone(context, call)).await,
     }
 }
 

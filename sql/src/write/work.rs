@@ -22,10 +22,10 @@ use crate::bind::{Bound, BoundKind, BoundTable, Check, RowRules, Shape};
 use crate::context::Execution;
 use crate::error_mapping::QueryError;
 use crate::exec::memory::size_of_rows;
-use crate::exec::rows::{RowSet, set_column};
+use crate::exec::rows::{Output, RowSet, set_column};
 use crate::exec::scan::operator::Batches;
 use crate::exec::scan::{Modes, Reads, ScanContext, Under};
-use crate::expr::{MANY_ROWS, Request, Routine, Row};
+use crate::expr::{MANY_ROWS, Request, Routine, Row, with_type};
 use crate::plan::scalar::Evaluator;
 use crate::plan::supplied::Supplies;
 use crate::plan::{Parameters, Scope};
@@ -72,7 +72,7 @@ pub(super) struct Staged {
 pub(super) struct Written {
     /// Rows, as the command tag counts them.
     pub(super) count: u64,
-    pub(super) returned: Option<(Shape, Vec<RecordBatch>)>,
+    pub(super) returned: Option<(Shape, RowSet)>,
 }
 
 impl<'w> Work<'w> {
@@ -130,18 +130,16 @@ impl<'w> Work<'w> {
             let written = match &part.kind {
                 BoundKind::Query(query) => {
                     let (shape, rows) = Box::pin(self.queries().collect(query, &supplies)).await?;
-                    Written { count: 0, returned: Some((shape, rows.into_batches()?)) }
+                    // Batches give all values exactly the types of their columns.
+                    let rows = RowSet::of(&shape.schema, rows.into_batches()?);
+                    Written { count: 0, returned: Some((shape, rows)) }
                 }
                 BoundKind::Write(write) => {
                     TableWriter::new(self, write, &mut supplies)?.run(copied).await?
                 }
             };
             match part.slot {
-                Some(slot) => supplies.extend(
-                    written
-                        .returned
-                        .map(|(shape, batches)| (slot, RowSet::of(&shape.schema, batches))),
-                ),
+                Some(slot) => supplies.extend(written.returned.map(|(_, rows)| (slot, rows))),
                 None => result = written,
             }
         }
@@ -351,6 +349,28 @@ fn for_writing(table: &TableInfo) -> Modes {
     let mut modes = Modes::default();
     modes.set(table.id, RowLock::NoKeyUpdate);
     modes
+}
+
+/// Like [`collect`], but builds no batch for a few rows.
+pub(super) async fn collect_rows(
+    output: Output,
+    Shape { schema, .. }: &Shape,
+    room: usize,
+) -> Result<RowSet, QueryError> {
+    let mut rows = match output {
+        Output::Batches(batches) => return Ok(RowSet::of(schema, collect(batches, room).await?)),
+        Output::Rows(rows) => rows,
+    };
+    let mut all = RowSet::new(schema);
+    while let Some(row) = rows.try_next().await? {
+        let values = row.into_iter().zip(schema.fields());
+        let values = values.map(|(value, field)| with_type(value, field.data_type()));
+        all.push(values.collect::<Result<_, _>>()?)?;
+        if all.exceeds(room)? {
+            return Err(reads_too_much().into());
+        }
+    }
+    Ok(all)
 }
 
 /// Runs a query to its end, unless it returns more than `room` bytes.

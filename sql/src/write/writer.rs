@@ -4,11 +4,9 @@
 //! with batched reads. Foreign keys and deferrable constraints are enforced at the end of the whole
 //! statement, which for a [staged](Work) one is [`finish_staged`].
 
-use std::sync::Arc;
-
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
-use meridian_sql_catalog::{TableInfo, TriggerEvent, codec};
+use meridian_sql_catalog::{TriggerEvent, codec};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{LockMode, Mode, Mutation, RowLock, TxnError};
@@ -16,9 +14,9 @@ use meridian_txn::{LockMode, Mode, Mutation, RowLock, TxnError};
 use super::changes::Changes;
 use super::triggers::Firing;
 use super::violations::{duplicate, failing_row, reads_too_much, too_large};
-use super::work::{LOOKUPS, Work, Written, collect};
+use super::work::{LOOKUPS, Work, Written, collect_rows};
 use super::{deferred, foreign_keys, interleave};
-use crate::bind::{Action, BoundWrite, Shape, Source, ViewCheck};
+use crate::bind::{Action, BoundTable, BoundWrite, Shape, Source, ViewCheck};
 use crate::context::StatementContext;
 use crate::error_mapping::{QueryError, txn_error};
 use crate::exec::rows::{Output, RowSet};
@@ -207,7 +205,7 @@ impl<'w> TableWriter<'w> {
         }
         if !matches!(write.action, Action::Delete { is_truncate: true, .. }) {
             let is_delete = matches!(write.action, Action::Delete { .. });
-            Box::pin(check_related(work, &write.table.info, &mut changes, is_delete)).await?;
+            Box::pin(check_related(work, &write.table, &mut changes, is_delete)).await?;
         }
         let commits_at_once = work.commits_at_once();
         check_keys(work, &mut changes).await?;
@@ -263,10 +261,11 @@ impl<'w> TableWriter<'w> {
         let Some(returning) = &self.write.returning else { return Ok(()) };
         self.supplies.insert(WRITTEN, self.unreturned.take());
         let (shape, output) = Box::pin(self.start(returning, None)).await?;
-        let batches =
-            collect(output.into_batches(&shape.schema), self.work.execution.max_transaction_size)
-                .await?;
-        self.written.returned.get_or_insert((shape, Vec::new())).1.extend(batches);
+        let rows = collect_rows(output, &shape, self.work.execution.max_transaction_size).await?;
+        match &mut self.written.returned {
+            Some((_, earlier)) => earlier.append(rows)?,
+            None => self.written.returned = Some((shape, rows)),
+        }
         Ok(())
     }
 }
@@ -293,11 +292,11 @@ pub(super) async fn flush_for_trigger(
 /// Checks the parent and child rows of interleaved tables, and the foreign keys unless that must wait.
 async fn check_related(
     work: &Work<'_>,
-    table: &Arc<TableInfo>,
+    table: &BoundTable,
     changes: &mut Changes,
     cascade: bool,
 ) -> Result<(), QueryError> {
-    let place = interleave::Place { work, snapshot: &work.scope.snapshot, table };
+    let place = interleave::Place::new(work, table);
     interleave::look(&place, changes, cascade).await?;
     if work.is_staged {
         return Ok(());

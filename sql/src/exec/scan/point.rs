@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_catalog::codec;
+use meridian_sql_types::row::RowCodec;
 use meridian_truetime::{Timestamp, Work};
 use meridian_txn::{LockMode, Locking, ReadAt, RowLock, TxnError, Wait, row_of};
 
@@ -20,12 +20,17 @@ use crate::tablets::{ReadError, Tablets};
 type Fetched = Option<(Timestamp, Option<meridian_txn::Row>)>;
 
 /// Runs a scan of one key that has no filters.
-pub(crate) fn get(scan: Scan, tablets: Arc<dyn Tablets>, statement: Arc<ScanContext>) -> Output {
+pub(crate) fn get(
+    scan: Scan,
+    codec: RowCodec,
+    tablets: Arc<dyn Tablets>,
+    statement: Arc<ScanContext>,
+) -> Output {
     if !is_plain(&scan, tablets.as_ref(), &statement) {
         return Output::Batches(read(scan, tablets, statement, Visits::default()));
     }
     let found = async move {
-        match row(&scan, tablets.as_ref(), &statement).await {
+        match row(&scan, &codec, tablets.as_ref(), &statement).await {
             Ok(Some(row)) => Ok(stream::iter(row.map(Ok)).left_stream()),
             // The scan handles large rows, and follows splits and merges.
             Ok(None)
@@ -59,6 +64,7 @@ fn is_plain(scan: &Scan, tablets: &dyn Tablets, statement: &ScanContext) -> bool
 /// The outer `None` means that a scan must read the row.
 async fn row(
     scan: &Scan,
+    codec: &RowCodec,
     tablets: &dyn Tablets,
     statement: &ScanContext,
 ) -> Result<Option<Option<Row>>, ReadError> {
@@ -74,7 +80,6 @@ async fn row(
     let versions = stored.iter().chain(own.iter().flatten()).count();
     tablets.env().work(Work::Read(versions as u64)).await;
     let Some(stored) = own.unwrap_or(stored) else { return Ok(Some(None)) };
-    let codec = codec::row_codec(&scan.table)?;
     Ok(Some(Some(codec.decode_projection(&stored.key, &stored.value, &scan.projection)?)))
 }
 

@@ -5,7 +5,7 @@ use meridian_sql_parser::statement::cursor::{Direction, Scroll};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::Run;
-use super::sql::Rows;
+use super::rows::Rows;
 use super::variables::Value;
 use crate::exec::cursors::Options;
 use crate::plpgsql::Executor;
@@ -97,8 +97,8 @@ impl<'r> Run<'r> {
             (&name, options),
             "".into(),
             created,
-            rows.columns.unwrap_or_default(),
-            rows.batches,
+            rows.columns.clone().unwrap_or_default(),
+            rows.into_batches(),
         );
         self.values[cursor] = Value::One(name.into());
         Ok(())

@@ -7,7 +7,10 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::Run;
+use super::rows::Rows;
 use super::variables::Typed;
+use crate::context::StatementContext;
+use crate::error_mapping::sql_error;
 use crate::plan::cache::CacheKey;
 use crate::plan::scalar::{Evaluator, Scalar, ScalarSyntax};
 use crate::plan::{Parameters, fields_of};
@@ -24,32 +27,34 @@ impl<'r> Run<'r> {
         match of {
             Calculation::Variable => self.read(&uses[0]),
             Calculation::Scalar(expr, text, bound) => {
-                let (scope, parameters) = (executor.context().scope(), self.parameters(uses)?);
-                let key = CacheKey::new(&scope, Arc::clone(text), parameters.planned_types());
-                let scalar = bound.get(&scope, key, || {
-                    Scalar::new(
-                        &scope,
-                        ScalarSyntax::alone(expr),
-                        &fields_of(&parameters.planned_types()),
-                    )
-                })?;
-                let evaluator = Evaluator::new(&scope, &parameters, &Arc::default());
-                Ok(Typed::new(scalar.pg_type, evaluator.evaluate(&scalar, &[]).await?))
+                let (context, parameters) = (executor.context(), self.parameters(uses)?);
+                let scalar = match context.pinned(bound, text, &parameters) {
+                    Some(scalar) => scalar,
+                    None => {
+                        let (scope, types) = (context.scope(), parameters.planned_types());
+                        let fields = fields_of(&types);
+                        let bind = || Scalar::new(&scope, ScalarSyntax::alone(expr), &fields);
+                        bound.replace(
+                            &scope,
+                            CacheKey::new(&scope, Arc::clone(text), types),
+                            bind,
+                        )?
+                    }
+                };
+                let value = match scalar.lowered() {
+                    Some(expr) => {
+                        let inputs = context.inputs(parameters.values);
+                        expr.evaluate(&[], &inputs).await.map_err(|error| sql_error(&error))?
+                    }
+                    None => Box::pin(in_scope(context, &scalar, &parameters)).await?,
+                };
+                Ok(Typed::new(scalar.pg_type, value))
             }
             Calculation::Query(statement, kept) => {
-                let mut rows = self.start_static(executor, statement, uses, kept).await?;
-                let (first, second) = (rows.next().await?, rows.next().await?);
-                if second.is_some() {
-                    return Err(SqlError::new(
-                        SqlState::CARDINALITY_VIOLATION,
-                        "query returned more than one row",
-                    ));
-                }
-                let row = first.map_or_else(|| rows.nulls(), Ok)?;
-                let only = <[_; 1]>::try_from(row).map(|[(_, value)]| value);
-                only.map_err(|row| {
-                    SqlError::syntax(format!("query returned {} columns", row.len()))
+                Box::pin(async {
+                    only_value(self.start_static(executor, statement, uses, kept).await?).await
                 })
+                .await
             }
         }
     }
@@ -64,8 +69,7 @@ impl<'r> Run<'r> {
         if let Calculation::Scalar(expr, ..) = &expression.of
             && let ast::Expr::Value(_) = expr.as_ref()
         {
-            let (scope, none) = (executor.context().scope(), Parameters::default());
-            match Evaluator::new(&scope, &none, &Arc::default()).argument(expr, pg_type).await {
+            match Box::pin(constant(executor.context(), expr, pg_type)).await {
                 Err(error) if error.sqlstate == SqlState::DATATYPE_MISMATCH => {}
                 value => return value,
             }
@@ -111,4 +115,35 @@ impl<'r> Run<'r> {
         }
         value.text(&executor.context().format())
     }
+}
+
+/// Evaluates an expression that each execution has to lower.
+async fn in_scope(
+    context: &StatementContext,
+    scalar: &Arc<Scalar>,
+    parameters: &Parameters,
+) -> Result<ScalarValue, SqlError> {
+    Evaluator::new(&context.scope(), parameters, &Arc::default()).evaluate(scalar, &[]).await
+}
+
+/// The value of a constant as a type.
+async fn constant(
+    context: &StatementContext,
+    expr: &ast::Expr,
+    pg_type: PgType,
+) -> Result<ScalarValue, SqlError> {
+    let (scope, none) = (context.scope(), Parameters::default());
+    Evaluator::new(&scope, &none, &Arc::default()).argument(expr, pg_type).await
+}
+
+/// The result of a query that stands for an expression.
+async fn only_value(mut rows: Rows) -> Result<Typed, SqlError> {
+    let (first, second) = (rows.next().await?, rows.next().await?);
+    if second.is_some() {
+        let message = "query returned more than one row";
+        return Err(SqlError::new(SqlState::CARDINALITY_VIOLATION, message));
+    }
+    let row = first.map_or_else(|| rows.nulls(), Ok)?;
+    let only = <[_; 1]>::try_from(row).map(|[(_, value)]| value);
+    only.map_err(|row| SqlError::syntax(format!("query returned {} columns", row.len())))
 }

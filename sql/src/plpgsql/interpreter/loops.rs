@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::sql::Rows;
+use super::rows::Rows;
 use super::variables::{Typed, Value};
 use super::{Next, Run};
 use crate::plpgsql::Executor;

@@ -6,6 +6,7 @@ mod errors;
 mod expressions;
 mod loops;
 mod results;
+mod rows;
 mod sql;
 mod triggers;
 mod variables;

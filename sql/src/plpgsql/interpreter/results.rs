@@ -9,7 +9,7 @@ use meridian_sql_types::assign::check;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::Run;
-use super::sql::reservation;
+use super::rows::reservation;
 use super::variables::{Fields, Typed, list, null};
 use crate::error_mapping::sql_error;
 use crate::expr::column_of;

@@ -2,25 +2,18 @@
 
 use std::sync::{Arc, PoisonError};
 
-use datafusion::arrow::record_batch::RecordBatch;
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::sql::sqlparser::ast;
-use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
 use meridian_sql_parser::parameters::{parameter_count, placeholder};
 use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::{Statement, parse};
 use meridian_sql_types::error::not_deterministic;
-use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
+use meridian_sql_types::{PgType, SqlError, SqlState};
 use meridian_truetime::Work;
 
 use super::Run;
-use super::variables::{Fields, Typed};
+use super::rows::Rows;
+use super::variables::Typed;
 use crate::bind::Unbound;
-use crate::context::StatementContext;
-use crate::error_mapping::sql_error;
-use crate::exec::memory;
-use crate::expr::value_at;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
 use crate::plpgsql::call::{Caller, attempt, given};
@@ -30,115 +23,6 @@ use crate::prepared::Prepared;
 
 /// The most rows that a re-execution reads from one statement.
 const MOST_ROWS: u64 = 1_000_000;
-
-/// The result of a statement, row by row.
-pub(super) struct Rows {
-    /// `None` if the statement returns no rows.
-    pub(super) columns: Option<Arc<[ColumnDescription]>>,
-    pub(super) batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
-    /// The current batch, and its next row.
-    current: Option<(RecordBatch, usize)>,
-    /// How many rows it has returned so far, or else how many it has changed.
-    pub(super) count: u64,
-    /// How many rows all nodes would agree on, during a re-execution.
-    limit: u64,
-    /// Keeps the rows that are held in memory within the limits.
-    memory: Option<MemoryReservation>,
-}
-
-/// An empty reservation within the memory limits of one query.
-pub(super) fn reservation(context: &StatementContext) -> MemoryReservation {
-    let runtime =
-        memory::limited(&context.resources().runtime, context.settings().max_query_memory());
-    MemoryConsumer::new("routine").register(&runtime.memory_pool)
-}
-
-impl Rows {
-    pub(super) fn of(outcome: Outcome) -> Self {
-        let (columns, batches, count) = match outcome {
-            // Callers ask again after the last row, which not every stream allows.
-            Outcome::Rows { columns, batches, .. } => (Some(columns), batches.fuse().boxed(), None),
-            Outcome::Done { tag } => (
-                None,
-                futures::stream::empty().boxed(),
-                tag.rsplit(' ').next().and_then(|it| it.parse().ok()),
-            ),
-            _ => (None, futures::stream::empty().boxed(), None),
-        };
-        Self {
-            columns,
-            batches,
-            current: None,
-            count: count.unwrap_or(0),
-            limit: u64::MAX,
-            memory: None,
-        }
-    }
-
-    pub(super) async fn next(&mut self) -> Result<Option<Fields>, SqlError> {
-        while self.current.as_ref().is_none_or(|(batch, next)| *next == batch.num_rows()) {
-            let Some(batch) = self.batches.try_next().await? else { return Ok(None) };
-            self.current = Some((batch, 0));
-        }
-        let (Some((batch, next)), Some(columns)) = (&mut self.current, &self.columns) else {
-            return Ok(None);
-        };
-        (*next, self.count) = (*next + 1, self.count + 1);
-        if self.count > self.limit {
-            return Err(not_deterministic());
-        }
-        let field = |(column, values): (&ColumnDescription, _)| {
-            let value = value_at(values, *next - 1).map_err(|error| sql_error(&error))?;
-            Ok((column.name.clone(), Typed::new(column.pg_type, value)))
-        };
-        columns.iter().zip(batch.columns()).map(field).collect::<Result<_, _>>().map(Some)
-    }
-
-    /// A row of NULLs.
-    pub(super) fn nulls(&self) -> Result<Fields, SqlError> {
-        let columns = self.columns.as_deref().unwrap_or_default();
-        columns.iter().map(|it| Ok((it.name.clone(), Typed::null(it.pg_type)?))).collect()
-    }
-
-    /// Runs the statement to its end, and returns the number of its rows.
-    pub(super) async fn finish(mut self) -> Result<u64, SqlError> {
-        self.count += self.current.map_or(0, |(batch, next)| (batch.num_rows() - next) as u64);
-        while let Some(batch) = self.batches.try_next().await? {
-            self.count += batch.num_rows() as u64;
-        }
-        if self.count > self.limit { Err(not_deterministic()) } else { Ok(self.count) }
-    }
-
-    /// Reads all rows ahead, because the transaction may end before the last one is used.
-    pub(super) async fn hold(&mut self, context: &StatementContext) -> Result<(), SqlError> {
-        // A lack of memory on one node must not change what a re-execution does.
-        self.memory = (!context.is_deterministic()).then(|| reservation(context));
-        let (mut held, mut count) = (Vec::new(), 0);
-        while let Some(batch) = self.batches.try_next().await? {
-            count += batch.num_rows() as u64;
-            if count > self.limit {
-                return Err(not_deterministic());
-            }
-            if let Some(memory) = &self.memory {
-                memory.try_grow(memory::size_of_rows(&batch)).map_err(|error| sql_error(&error))?;
-            }
-            held.push(Ok(batch));
-        }
-        self.batches = futures::stream::iter(held).boxed();
-        Ok(())
-    }
-
-    /// Refuses a statement that returns no rows.
-    pub(super) fn of_query(self) -> Result<Self, SqlError> {
-        match self.columns {
-            Some(_) => Ok(self),
-            None => Err(SqlError::new(
-                SqlState::INVALID_CURSOR_DEFINITION,
-                "cannot open a statement without rows as a cursor",
-            )),
-        }
-    }
-}
 
 impl<'r> Run<'r> {
     pub(super) async fn start(
@@ -177,7 +61,7 @@ impl<'r> Run<'r> {
         let Parameters { types, values } = self.parameters(uses)?;
         executor.context().tablets().env().work(Work::Statement).await;
         let prepared = prepare(executor, statement, types, kept).await?;
-        let mut rows = Rows::of(executor.execute(&prepared, values).await?);
+        let mut rows = Rows::of_reply(executor.execute(&prepared, values).await?)?;
         if self.first.is_some() && rows.columns.is_some() {
             rows.limit = match statement.as_ref() {
                 // Without an order, nodes may disagree on which rows come first.
@@ -336,7 +220,7 @@ async fn execute(
     executor.context().tablets().env().work(Work::Statement).await;
     let prepared =
         executor.prepare(statement, &types.into_iter().map(Some).collect::<Vec<_>>()).await?;
-    executor.execute(&prepared, values).await.map(Rows::of)
+    executor.execute(&prepared, values).await.and_then(Rows::of_reply)
 }
 
 /// The statement with the types that its parameters have this time.
