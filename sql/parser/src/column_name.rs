@@ -1,7 +1,7 @@
 //! The name that PostgreSQL gives to an output column without an alias.
 
 use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator, Expr, ObjectNamePart, SelectItem, SetExpr,
+    self, AccessExpr, BinaryOperator, Expr, ObjectNamePart, SelectItem, SetExpr,
 };
 use meridian_sql_types::PgType;
 
@@ -15,6 +15,15 @@ pub const UNNAMED: &str = "?column?";
 #[must_use]
 pub fn name_of(expr: &Expr, depth: usize) -> Option<String> {
     figure(expr, depth).map(|(name, _)| name)
+}
+
+/// The field that an access selects. The planner turns its name into a string.
+fn field_name(access: &AccessExpr) -> Option<String> {
+    match access {
+        AccessExpr::Dot(Expr::Identifier(name)) => Some(fold(name)),
+        AccessExpr::Dot(Expr::Value(name)) => name.value.clone().into_string(),
+        _ => None,
+    }
 }
 
 /// A name, and whether it is more than that of a type or of CASE, which what is around them overrides.
@@ -43,7 +52,12 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
         Expr::Interval(_) => return weak("interval".to_owned()),
         Expr::Exists { negated: false, .. } => "exists".to_owned(),
         Expr::Array(_) => "array".to_owned(),
-        Expr::CompoundFieldAccess { root, .. } => return figure(root, depth + 1),
+        Expr::CompoundFieldAccess { root, access_chain } => {
+            match access_chain.iter().rev().find_map(field_name) {
+                Some(field) => field,
+                None => return figure(root, depth + 1),
+            }
+        }
         Expr::Extract { .. } => "extract".to_owned(),
         Expr::Position { .. } => "position".to_owned(),
         Expr::AtTimeZone { .. } => "timezone".to_owned(),

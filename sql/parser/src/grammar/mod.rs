@@ -33,7 +33,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::{PgType, SqlError};
 
-use self::operands::{begins_query, in_list, padded_string, precise_interval};
+use self::operands::{begins_query, in_list, padded_string, precise_interval, subscripted_name};
 pub(crate) use self::operands::{cast_frame_offsets, is_printable};
 use crate::limits;
 
@@ -534,6 +534,7 @@ impl Dialect for Grammar {
         }
         precise_interval(parser)
             .or_else(|| padded_string(parser))
+            .or_else(|| subscripted_name(parser))
             .or_else(|| precedence::prefix(parser))
     }
 

@@ -19,6 +19,9 @@ const CONTINUATIONS: [Keyword; 7] = [
     Keyword::FETCH,
 ];
 
+/// Database, schema, table and column.
+const MAX_NAME_PARTS: usize = 4;
+
 fn keyword(token: &Token) -> Keyword {
     match token {
         Token::Word(word) => word.keyword,
@@ -135,6 +138,26 @@ pub(super) fn padded_string(parser: &mut Parser) -> Option<Result<Expr, ParserEr
         value: value.into(),
         uses_odbc_syntax: false,
     })))
+}
+
+/// The qualified name in `t.c[1]`, where sqlparser takes `c` for a field of a column `t`.
+pub(super) fn subscripted_name(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    let at = |place: usize| &parser.peek_nth_token_ref(place).token;
+    let after = |parts: usize| at(2 * parts - 1);
+    let parts = (1..=MAX_NAME_PARTS).find(|parts| *after(*parts) != Token::Period)?;
+    let is_name = parts > 1
+        && *after(parts) == Token::LBracket
+        && (0..parts).all(|part| matches!(at(2 * part), Token::Word(_)));
+    if !is_name || parser.get_current_token().token == Token::Period {
+        return None;
+    }
+    let path = (0..parts).map(|part| {
+        if part > 0 {
+            parser.advance_token();
+        }
+        parser.parse_identifier()
+    });
+    Some(path.collect::<Result<_, _>>().map(Expr::CompoundIdentifier))
 }
 
 /// Whether sqlparser prints a quoted string with this value correctly.

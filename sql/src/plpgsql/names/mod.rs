@@ -18,9 +18,11 @@ use meridian_sql_types::{SqlError, SqlState};
 
 use super::program::{Kind, Part, Target, Use, Variable};
 use crate::plan::Scope;
+use crate::rewrite::dialect::separate_field;
 
-/// Marks what an ORDER BY or GROUP BY takes from the SELECT list.
-const SELECTED: char = '\u{1}';
+/// Marks a name that cannot be a variable: that of a field, or what an ORDER BY or GROUP BY takes from the
+/// SELECT list.
+const NO_VARIABLE: char = '\u{1}';
 /// Marks a parameter that is in place.
 const DONE: char = '\u{2}';
 
@@ -410,12 +412,18 @@ impl<'n> Names<'n> {
         Ok(())
     }
 
-    /// Replaces `(row).field` as a whole, before the row is visited.
+    /// Replaces `(row).field` as a whole, before the row is visited. The fields of other rows keep their names.
     fn replace_field(&mut self, expr: &mut ast::Expr) -> Result<(), SqlError> {
-        if let ast::Expr::CompoundFieldAccess { root, access_chain } = &*expr
-            && let Some(Use { variable, part }) = self.field_of_row(root, access_chain)?
-        {
+        separate_field(expr);
+        let ast::Expr::CompoundFieldAccess { root, access_chain } = expr else { return Ok(()) };
+        if let Some(Use { variable, part }) = self.field_of_row(root, access_chain)? {
             *expr = self.part(variable, part);
+            return Ok(());
+        }
+        for access in access_chain {
+            if let ast::AccessExpr::Dot(ast::Expr::Identifier(field)) = access {
+                keep(field);
+            }
         }
         Ok(())
     }
@@ -441,8 +449,13 @@ fn mark(expr: &mut ast::Expr, selected: &Columns) {
     if let ast::Expr::Identifier(name) = expr
         && selected.contains(&fold(name))
     {
-        *name = ast::Ident { quote_style: Some(SELECTED), ..ast::Ident::new(fold(name)) };
+        keep(name);
     }
+}
+
+/// Keeps a name from being taken for a variable.
+fn keep(name: &mut ast::Ident) {
+    *name = ast::Ident { quote_style: Some(NO_VARIABLE), ..ast::Ident::new(fold(name)) };
 }
 
 fn flow(result: Result<(), SqlError>) -> ControlFlow<SqlError> {
@@ -546,7 +559,7 @@ impl VisitorMut for Names<'_> {
             return ControlFlow::Continue(());
         }
         if let ast::Expr::Identifier(name) = expr
-            && name.quote_style == Some(SELECTED)
+            && name.quote_style == Some(NO_VARIABLE)
         {
             name.quote_style = Some('"');
             return ControlFlow::Continue(());

@@ -222,7 +222,8 @@ impl VisitorMut for Expressions {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         in_array(expr);
-        subscripted_column(expr);
+        separate_field(expr);
+        quote_field(expr);
         ControlFlow::Continue(())
     }
 
@@ -330,24 +331,25 @@ impl VisitorMut for Expressions {
     }
 }
 
-/// In `t.c[1]`, the parser takes `c` for a field of `t`. In `(r).f`, DataFusion wants the name as a string.
-fn subscripted_column(expr: &mut Expr) {
-    let Expr::CompoundFieldAccess { root, access_chain } = expr else { return };
-    if let (Expr::Nested(_), [AccessExpr::Dot(field)]) =
-        (root.as_ref(), access_chain.as_mut_slice())
+/// Turns `(r).f[1]` into `((r).f)[1]`, so that the field is an expression of its own.
+pub(crate) fn separate_field(expr: &mut Expr) {
+    if let Expr::CompoundFieldAccess { root, access_chain } = expr
+        && matches!(access_chain[..], [AccessExpr::Dot(_), AccessExpr::Subscript(_), ..])
+    {
+        let (row, field) = (Box::new(build::take(root)), vec![access_chain.remove(0)]);
+        let selected = Expr::CompoundFieldAccess { root: row, access_chain: field };
+        **root = Expr::Nested(Box::new(selected));
+    }
+}
+
+/// In `(r).f`, DataFusion wants the name as a string.
+fn quote_field(expr: &mut Expr) {
+    if let Expr::CompoundFieldAccess { root, access_chain } = expr
+        && let (Expr::Nested(_), [AccessExpr::Dot(field)]) =
+            (root.as_ref(), access_chain.as_mut_slice())
         && let Expr::Identifier(name) = field
     {
         *field = build::string(&fold(name));
-    }
-    let Expr::Identifier(first) = root.as_ref() else { return };
-    let names = access_chain.iter().map_while(|access| match access {
-        AccessExpr::Dot(Expr::Identifier(name)) => Some(name),
-        _ => None,
-    });
-    let path: Vec<Ident> = [first].into_iter().chain(names).cloned().collect();
-    if path.len() > 1 && path.len() <= access_chain.len() {
-        access_chain.drain(..path.len() - 1);
-        **root = Expr::CompoundIdentifier(path);
     }
 }
 

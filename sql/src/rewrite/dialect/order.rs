@@ -7,13 +7,17 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, OrderByKind, Query, SelectItem, SetExpr, Value,
+    AccessExpr, Distinct, Expr, OrderByKind, Query, Select, SelectItem, SetExpr, Value,
 };
+use meridian_sql_parser::column_name::name_of;
+use meridian_sql_parser::inspect::has_subquery;
+use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
 use crate::rewrite::join_using::{first_column, is_same};
 use crate::rewrite::output_names::shown;
+use crate::rewrite::whole_rows::alias;
 
 /// The name and the expression of a column of the result.
 pub(crate) fn output_column(item: &SelectItem) -> Option<(String, &Expr)> {
@@ -73,9 +77,9 @@ pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
                 let name = fold(name);
                 let mut all = columns.iter().enumerate().filter(|(_, column)| column.0 == name);
                 let first = all.next();
-                // The same column twice is no question.
+                // Several columns may have the name if they are the same expression.
                 if first.is_some_and(|(_, first)| {
-                    all.any(|(_, other)| first_column(other.1) != first_column(first.1))
+                    all.any(|(_, other)| canonical(other.1, select) != canonical(first.1, select))
                 }) {
                     let message = format!("ORDER BY \"{name}\" is ambiguous");
                     return ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message));
@@ -97,6 +101,46 @@ pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
         }
     }
     ControlFlow::Continue(())
+}
+
+/// A selected expression with one spelling for each column. The table is dropped if FROM has no other.
+fn canonical(expr: &Expr, select: &Select) -> Expr {
+    let mut expr = first_column(expr).clone();
+    // In a subquery, a name without its table can be another column.
+    let only_table = match select.from.as_slice() {
+        [from] if from.joins.is_empty() && !has_subquery(&expr) => {
+            alias(&from.relation).map(|table| fold(&table))
+        }
+        _ => None,
+    };
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
+        match column_reference(expr) {
+            Some((Some(table), name)) if Some(&table) != only_table.as_ref() => {
+                *expr = build::column(&table, &name);
+            }
+            Some((_, name)) => *expr = Expr::Identifier(build::quoted(&name)),
+            None => {}
+        }
+        ControlFlow::Continue(())
+    });
+    expr
+}
+
+/// The table and the column in `c`, `t.c` or `(t).c`.
+fn column_reference(expr: &Expr) -> Option<(Option<String>, String)> {
+    let table = match expr {
+        Expr::Identifier(_) => None,
+        Expr::CompoundIdentifier(path) if path.len() == 2 => Some(&path[0]),
+        Expr::CompoundFieldAccess { root, access_chain }
+            if matches!(access_chain[..], [AccessExpr::Dot(_)]) =>
+        {
+            let Expr::Nested(row) = root.as_ref() else { return None };
+            let Expr::Identifier(table) = row.as_ref() else { return None };
+            Some(table)
+        }
+        _ => return None,
+    };
+    Some((table.map(fold), name_of(expr, 0)?))
 }
 
 /// Puts the whole alias for a name, with what makes it unique.

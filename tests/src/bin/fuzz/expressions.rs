@@ -27,11 +27,20 @@ impl Author<'_> {
             15 => (format!("NULL::{}", types::named(kind).name), Level::Cast),
             16 | 17 if self.names <= MOST_NAMES => (self.subquery(kind, depth - 1), Level::Operand),
             18 | 19 => self.passed_on(kind, depth - 1),
+            20 if matches!(kind, "int" | "text") => (self.element(kind, depth - 1), Level::Operand),
             _ => {
                 let form = self.form_of(kind);
                 (self.fill(&form, kind, depth - 1), Level::of(&form))
             }
         }
+    }
+
+    /// An element of an array column, which needs no parentheses, or else of any array.
+    fn element(&mut self, kind: Kind, depth: usize) -> String {
+        let arrays = if kind == "int" { "ints" } else { "texts" };
+        let array =
+            self.column(arrays).unwrap_or_else(|| format!("({})", self.expression(arrays, depth)));
+        format!("{array}[{}]", self.expression("int", depth))
     }
 
     /// A form that returns a type.

@@ -19,6 +19,12 @@ const FUNCTIONS: &[(Kind, &str, &str)] = &[
         "LANGUAGE plpgsql",
         "DECLARE a smallint[]; BEGIN a[-1] := x; RETURN a[array_lower(a, 1) + 0]; END",
     ),
+    (
+        "texts",
+        "LANGUAGE plpgsql",
+        "DECLARE r record; BEGIN SELECT ARRAY[1] AS a, x AS v INTO r; \
+         IF r.a[1] = (r).a[1] THEN RETURN r.v; END IF; END",
+    ),
     ("float8", "LANGUAGE sql", "SELECT (ROW(x, 1)::measure).value"),
     (
         "interval",
