@@ -23,7 +23,7 @@ const FUNCTIONS: &[(Kind, &str, &str)] = &[
         "texts",
         "LANGUAGE plpgsql",
         "DECLARE r record; BEGIN SELECT ARRAY[1] AS a, x AS v INTO r; \
-         IF r.a[1] = (r).a[1] THEN RETURN r.v; END IF; END",
+         IF r.a[1] = 1 THEN RETURN r.v; END IF; END",
     ),
     ("float8", "LANGUAGE sql", "SELECT (ROW(x, 1)::measure).value"),
     (
