@@ -106,6 +106,16 @@ async fn faults_cause_only_retryable_errors_at_read_committed() {
     }
 }
 
+/// A transaction locks a table, and then waits for the advisory lock of a session whose node has crashed.
+#[tokio::test]
+#[ignore = "long: .ci/full runs it"]
+async fn writes_may_wait_for_the_lease_of_a_dead_session() {
+    let replay = ["sim", "--seed=1799032000028", "--protocol=commit_wait", "--replay"];
+    let (code, out, err) = run_to_end(&replay).await;
+    assert_eq!(code, Some(0), "{out}{err}");
+    assert!((out + &err).contains("waits for a dead session's lease"));
+}
+
 /// `.ci/full checkers` runs it on PostgreSQL, which validates the checkers and the workloads.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full runs it"]

@@ -11,12 +11,16 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::{ReadSet, SYSTEM_TABLET, TxnError, WriteRequest};
 use tokio::sync::oneshot;
 
+use super::abandoned_locks;
 use super::run::Simulation;
 use crate::common::{running_nodes, user_tablets};
 
 /// Writes must resume within this time, if no clock has a larger uncertainty than the next.
 const RESUME: Duration = Duration::from_secs(15);
 const SMALL_EPSILON: Duration = Duration::from_millis(50);
+
+/// How long the advisory locks of a dead session last.
+const SESSION_LEASE: Duration = Duration::from_secs(30);
 
 /// A client tries another gateway after this time.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -30,14 +34,7 @@ pub(super) async fn check(sim: &Simulation, except: Option<u64>, since: &str) {
     let tablets = user_tablets(&sim.cluster).into_iter();
     let starts = tablets.map(|(id, replicas)| (id, replicas[0].descriptor.range.start.clone()));
     let checks = starts.chain([(SYSTEM_TABLET, Vec::new())]).map(|(tablet, start)| async move {
-        let mut last = String::new();
-        let attempts = async {
-            while let Err(error) = attempt(sim, except, empty_write(tablet, &start)).await {
-                last = error;
-                sim.env.sleep(PAUSE).await;
-            }
-        };
-        if sim.env.timeout(RESUME, Box::pin(attempts)).await.is_err() {
+        if let Err(last) = write_in_time(sim, except, tablet, &start).await {
             for lock in running_nodes(&sim.cluster).iter().flat_map(|node| node.locks()) {
                 sim.events.log(&sim.env, || format!("{lock:?}"));
             }
@@ -45,6 +42,40 @@ pub(super) async fn check(sim: &Simulation, except: Option<u64>, since: &str) {
         }
     });
     join_all(checks).await;
+}
+
+/// Tries to write for [`RESUME`], or returns the last error. The time starts again after an attempt that
+/// has waited for a dead session's advisory lock, but only while that session's lease can last.
+async fn write_in_time(
+    sim: &Simulation,
+    except: Option<u64>,
+    tablet: TabletId,
+    start: &[u8],
+) -> Result<(), String> {
+    let lease_end = sim.env.moment().plus(SESSION_LEASE);
+    let mut last = String::new();
+    loop {
+        let attempts = async {
+            while let Err(error) = attempt(sim, except, empty_write(tablet, start)).await {
+                last = error;
+                let nodes = running_nodes(&sim.cluster);
+                if sim.env.moment() < lease_end && abandoned_locks::block(&nodes, tablet) {
+                    return false;
+                }
+                sim.env.sleep(PAUSE).await;
+            }
+            true
+        };
+        let outcome = sim.env.timeout(RESUME, Box::pin(attempts)).await;
+        match outcome {
+            Ok(true) => return Ok(()),
+            Ok(false) => {
+                sim.events.log(&sim.env, || format!("{tablet} waits for a dead session's lease"));
+                sim.env.sleep(PAUSE).await;
+            }
+            Err(_) => return Err(last),
+        }
+    }
 }
 
 async fn attempt(sim: &Simulation, except: Option<u64>, write: WriteRequest) -> Result<(), String> {

@@ -25,6 +25,7 @@
 //! * Clients use sessions in the same process, so the wire protocol is not covered.
 //! * Only one node's files are damaged in a run, so that an intact replica remains.
 
+mod abandoned_locks;
 mod concurrency;
 mod event_log;
 mod fault;
