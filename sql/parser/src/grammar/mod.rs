@@ -33,7 +33,9 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::{PgType, SqlError};
 
-use self::operands::{begins_query, in_list, padded_string, precise_interval, subscripted_name};
+use self::operands::{
+    begins_query, continued_subquery, in_list, padded_string, precise_interval, subscripted_name,
+};
 pub(crate) use self::operands::{cast_frame_offsets, is_printable};
 use crate::limits;
 
@@ -532,7 +534,8 @@ impl Dialect for Grammar {
         if begins_query(parser) {
             return Some(parser.parse_query().map(Expr::Subquery));
         }
-        precise_interval(parser)
+        continued_subquery(parser)
+            .or_else(|| precise_interval(parser))
             .or_else(|| padded_string(parser))
             .or_else(|| subscripted_name(parser))
             .or_else(|| precedence::prefix(parser))

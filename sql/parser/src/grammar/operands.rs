@@ -9,7 +9,7 @@ use super::overriding::is;
 use crate::limits::MAX_RECURSION;
 
 /// The words with which a query goes on after a part of it in parentheses.
-const CONTINUATIONS: [Keyword; 7] = [
+const CONTINUATIONS: [Keyword; 8] = [
     Keyword::UNION,
     Keyword::INTERSECT,
     Keyword::EXCEPT,
@@ -17,6 +17,7 @@ const CONTINUATIONS: [Keyword; 7] = [
     Keyword::LIMIT,
     Keyword::OFFSET,
     Keyword::FETCH,
+    Keyword::FOR,
 ];
 
 /// Database, schema, table and column.
@@ -36,15 +37,32 @@ pub(super) fn begins_query(parser: &Parser) -> bool {
     if keyword(at(0)) == Keyword::VALUES {
         return *at(1) == Token::LParen;
     }
-    if *at(0) != Token::LParen || parser.get_current_token().token != Token::LParen {
-        return false;
-    }
-    let first = (1..=MAX_RECURSION).map(at).find(|token| **token != Token::LParen).map(keyword);
-    matches!(first, Some(Keyword::SELECT | Keyword::VALUES | Keyword::WITH))
+    parser.get_current_token().token == Token::LParen
+        && opens_query(parser, 0)
         && after_parentheses(parser, 0).is_some_and(|next| {
             // `array_agg((SELECT 1) ORDER BY x)` is no query.
             CONTINUATIONS[..3].contains(&keyword(&next))
         })
+}
+
+/// `((SELECT 1) ORDER BY 1)`: a subquery whose first part has parentheses of its own.
+pub(super) fn continued_subquery(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    let begins = parser.peek_token_ref().token == Token::LParen
+        && opens_query(parser, 1)
+        && after_parentheses(parser, 1).is_some_and(|next| CONTINUATIONS.contains(&keyword(&next)));
+    begins.then(|| {
+        parser.advance_token();
+        let query = parser.parse_query()?;
+        parser.expect_token(&Token::RParen).map(|_| Expr::Subquery(query))
+    })
+}
+
+/// Whether one or more parentheses open `start` tokens ahead, and a query begins inside them.
+fn opens_query(parser: &Parser, start: usize) -> bool {
+    let at = |place| &parser.peek_nth_token_ref(start + place).token;
+    let first = || (1..=MAX_RECURSION).map(at).find(|token| **token != Token::LParen).map(keyword);
+    *at(0) == Token::LParen
+        && matches!(first(), Some(Keyword::SELECT | Keyword::VALUES | Keyword::WITH))
 }
 
 /// `x IN ((SELECT 1), 2)`: a list that begins with a subquery, which sqlparser takes for the only one. What comes
@@ -54,8 +72,7 @@ pub(super) fn in_list(parser: &mut Parser, expr: &Expr) -> Option<Result<Expr, P
     let at = |place| &parser.peek_nth_token_ref(usize::from(negated) + place).token;
     let begins = matches!(at(0), Token::Word(word) if word.keyword == Keyword::IN)
         && *at(1) == Token::LParen
-        && *at(2) == Token::LParen
-        && matches!(at(3), Token::Word(word) if word.keyword == Keyword::SELECT);
+        && opens_query(parser, usize::from(negated) + 2);
     if !begins || !ends_operand(parser, 1) {
         return None;
     }
