@@ -4,7 +4,7 @@ use datafusion::physical_plan::{ExecutionPlan, displayable};
 use meridian_sql_catalog::TableInfo;
 use serde_json::{Map, Value, json};
 
-use super::{actual, details};
+use super::{actual, details, shown_inputs};
 use crate::exec::scan::ScanExec;
 use crate::exec::scan::operator::kind;
 use crate::tablets::Tablets;
@@ -32,10 +32,7 @@ pub(super) fn node(tablets: &dyn Tablets, plan: &dyn ExecutionPlan, analyzed: bo
     let line = displayable(plan).one_line().to_string().replace('\u{1}', "#");
     node.insert("Node Type".to_owned(), plan.name().into());
     node.insert("Details".to_owned(), vec![line.trim()].into());
-    below(
-        &mut node,
-        plan.children().into_iter().map(|child| self::node(tablets, child.as_ref(), analyzed)),
-    );
+    below(&mut node, shown_inputs(plan).map(|child| self::node(tablets, child, analyzed)));
     Value::Object(node)
 }
 

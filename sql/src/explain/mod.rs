@@ -295,9 +295,17 @@ fn render(
     }
     let one_line = displayable(plan).one_line().to_string();
     lines.push(format!("{indent}{}", one_line.trim().replace('\u{1}', "#")));
-    for child in plan.children() {
-        render(tablets, child.as_ref(), depth + 1, analyzed, lines);
+    for child in shown_inputs(plan) {
+        render(tablets, child, depth + 1, analyzed, lines);
     }
+}
+
+/// An operator's inputs, without an `Append` of one part, which only hides properties from the optimizer.
+fn shown_inputs(plan: &dyn ExecutionPlan) -> impl Iterator<Item = &dyn ExecutionPlan> {
+    plan.children().into_iter().map(|input| match input.children()[..] {
+        [part] if input.name() == "Append" => part.as_ref(),
+        _ => input.as_ref(),
+    })
 }
 
 fn details(tablets: &dyn Tablets, exec: &ScanExec) -> Vec<String> {

@@ -12,8 +12,8 @@ use datafusion::functions_aggregate::min_max::{max_udaf, min_udaf};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, SetMonotonicity,
-    Signature, StatisticsArgs,
+    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature,
+    StatisticsArgs,
 };
 use meridian_sql_types::error::external;
 use meridian_sql_types::order::{holds_jsonb, key_type, keys};
@@ -156,7 +156,6 @@ impl AggregateUDFImpl for Extreme {
         ReversedUDAF::Identical
     }
 
-    fn set_monotonicity(&self, data_type: &DataType) -> SetMonotonicity {
-        self.0.inner().set_monotonicity(data_type)
-    }
+    // `set_monotonicity` is not delegated. DataFusion would take a running maximum for sorted with
+    // NULLS LAST, although it starts with NULL until the frame has a value.
 }

@@ -17,16 +17,17 @@
 //! | `LimitedDistinctAggregation` | its aggregate can fail with "Ordering direction required for DISTINCT with limit" |
 //! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
 
+mod aggregate_properties;
 mod build_side;
 mod checked_arithmetic;
 mod cross_joins;
 mod duplicate_names;
 mod dynamic_filters;
 mod frame_exclusion;
+mod order_of_joins;
 mod ordering;
 pub(crate) mod simplify;
 mod single_row_joins;
-mod subtotals;
 mod union_order;
 mod unused_columns;
 mod volatile_filters;
@@ -42,6 +43,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::{optimizer as logical, physical_optimizer as physical};
 
+use self::aggregate_properties::{HideFalseOrders, Subtotals};
 use self::checked_arithmetic::{CheckedArithmetic, CheckedOperands};
 use super::cte::materialized::is_volatile;
 use crate::exec::recursion::Recursion;
@@ -83,14 +85,17 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
     let projections = || Optional(physical::projection_pushdown::ProjectionPushdown::new());
     vec![
         Arc::new(Recursion),
-        Arc::new(subtotals::Subtotals),
+        Arc::new(Subtotals),
         Arc::new(union_order::Appended),
         Arc::new(ordering::SeparateLimits),
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
         Arc::new(build_side::BuildOnUnnest),
         Arc::new(duplicate_names::PushDownConditions),
-        Arc::new(ordering::KeepOrder(physical::ensure_requirements::EnsureRequirements::new())),
+        Arc::new(order_of_joins::HideOrderOfBuildSide),
+        Arc::new(HideFalseOrders(ordering::KeepOrder(
+            physical::ensure_requirements::EnsureRequirements::new(),
+        ))),
         Arc::new(physical::combine_partial_final_agg::CombinePartialFinalAggregate::new()),
         Arc::new(physical::update_aggr_exprs::OptimizeAggregateOrder::new()),
         Arc::new(projections()),

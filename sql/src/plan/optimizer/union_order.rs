@@ -81,12 +81,20 @@ fn forgetting(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Execut
             return Arc::clone(input);
         }
         found = true;
-        Arc::new(AppendExec::new(input.schema(), vec![Arc::clone(input)]))
+        without_properties(input)
     });
     let inputs = inputs.collect();
     match found {
         true => replace_children_if_necessary(plan, inputs).map(Transformed::yes),
         false => Ok(Transformed::no(plan)),
+    }
+}
+
+/// The rows of a plan, of which nothing is known but their number.
+pub(super) fn without_properties(plan: &Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
+    match plan.is::<AppendExec>() {
+        true => Arc::clone(plan),
+        false => Arc::new(AppendExec::new(plan.schema(), vec![Arc::clone(plan)])),
     }
 }
 

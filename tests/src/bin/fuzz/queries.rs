@@ -58,6 +58,20 @@ const COLLIDING: &[&str] = &[
      WHERE EXISTS (SELECT FROM # WHERE a.k = o.c1 AND b.k <> o.c0)",
 ];
 
+/// Queries whose last sort looks redundant. `#` has the columns `a`, `b` and `c`, and is sorted by `abs(a)`.
+const RESORTED: &[&str] = &[
+    "SELECT abs(a) FROM # GROUP BY a, b, c ORDER BY abs(a)",
+    "SELECT abs(a) FROM (SELECT DISTINCT a, b, c FROM #) AS d ORDER BY abs(a) LIMIT 4",
+    "SELECT abs(a), rank() OVER (ORDER BY abs(a)) FROM # GROUP BY a, b, c ORDER BY 1",
+    "SELECT array_agg(abs(a) ORDER BY abs(a)) FROM (SELECT a FROM # GROUP BY a, b, c) AS g",
+    "SELECT abs(a), o.k FROM # JOIN t0 AS o ON o.k % 2 = coalesce(b, 0) ORDER BY 1, 2",
+    "SELECT abs(a), o.k FROM t0 AS o RIGHT JOIN # ON o.k % 2 = coalesce(c, 0) ORDER BY 1, 2",
+    "SELECT max(nullif(a, 0)) OVER (ORDER BY a) FROM # ORDER BY 1",
+    "SELECT min(nullif(a, 0)) OVER (ORDER BY a) FROM # ORDER BY 1 DESC NULLS LAST",
+    "SELECT count(b) OVER (ORDER BY b ROWS 1 PRECEDING) FROM # ORDER BY 1",
+    "SELECT count(*) OVER (PARTITION BY b ORDER BY a ROWS 2 PRECEDING) FROM # ORDER BY 1",
+];
+
 impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
@@ -75,7 +89,8 @@ impl Author<'_> {
 
     fn query_of_sort(&mut self, sort: usize) -> String {
         match sort {
-            0..8 | 47..56 => self.call(),
+            0..8 | 48..56 => self.call(),
+            47 => self.resorted(),
             56 | 57 => self.pattern_match(),
             58.. => format!("SELECT {}", self.one_of(COMPOSITES, 0)),
             43..47 => self.lookup_join(),
@@ -149,6 +164,15 @@ impl Author<'_> {
         let query = self.chance.pick(COLLIDING).replace('#', &inner).replace('@', side);
         let [low, high] = [0, 5].map(|from| from + self.chance.below(5));
         format!("SELECT * FROM (VALUES ({low}), ({high})) AS v (k) JOIN ({query}) AS s USING (k)")
+    }
+
+    /// Aggregates and joins of sorted rows. The hashes of groups collide, because they differ only in which column is NULL.
+    fn resorted(&mut self) -> String {
+        self.certainty.ordered = true;
+        let table = &self.chance.pick(self.tables).name;
+        let rows = format!("SELECT k / 2, nullif(k % 2, 0), nullif(1 - k % 2, 0) FROM {table}");
+        let sorted = format!("(SELECT * FROM ({rows}) AS r (a, b, c) ORDER BY abs(a)) AS s");
+        self.chance.pick(RESORTED).replace('#', &sorted)
     }
 
     /// A sort, DISTINCT or aggregate of a few keys of one table, which has a row plan.
