@@ -18,8 +18,9 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import clusters
+import growth
 from clusters import BenchmarkError, Cluster
-from report import Sample, old_against_young, series, table
+from report import BASELINES, Sample, old_against_young, series, table
 from workloads import Driver, Options, Row, Workloads
 
 SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Meridian+TLS", "Calvin")
@@ -42,7 +43,13 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=positive, default=3, help="runs of each row (3)")
     parser.add_argument("--only", nargs="+", metavar="TEXT", help="rows whose names contain these")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
-    parser.add_argument(
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument(
+        "--growth",
+        action="store_true",
+        help="instead of the rows, measure Meridian with many deleted rows and many tables",
+    )
+    mode.add_argument(
         "--sustained",
         type=positive,
         metavar="RUNS",
@@ -162,9 +169,21 @@ def check_tools(binary: Path, systems: list[str], rows: list[Row]) -> None:
         raise BenchmarkError(f"not found: {', '.join(missing)}\n\n{__doc__}")
 
 
+def print_growth(binary: Path, systems: list[str], rounds: int) -> None:
+    systems = [system for system in systems if system not in BASELINES]
+    if not systems:
+        raise BenchmarkError("--growth measures only Meridian, which --systems does not name")
+    check_tools(binary, systems, [])
+    for system in systems:
+        print(f"{system}\n\n{growth.table(system, binary, rounds)}\n", flush=True)
+
+
 def main() -> None:
     given = arguments()
     binary = Path(os.environ.get("MERIDIAN", "target/release/meridian")).resolve()
+    if given.growth:
+        print_growth(binary, given.systems, given.rounds)
+        return
     options = Options(binary, given.seconds, given.clients, given.warehouses, given.scale)
     rows = Workloads(options).rows()
     rows = [row for row in rows if any(text in row.name for text in given.only or [""])]
