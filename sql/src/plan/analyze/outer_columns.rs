@@ -28,14 +28,16 @@ impl OuterColumns {
         self.0.truncate(depth);
     }
 
-    /// Gives the outer references of an expression the types that their columns have now.
+    /// Gives the outer references of an expression the types that their columns have now. All become
+    /// nullable, because only decorrelation finds out whether a scalar subquery's value can be NULL.
     pub(super) fn retyped(&self, expr: Expr) -> Result<Expr> {
         if self.0.is_empty() {
             return Ok(expr);
         }
         expr.rewrite_up(|expr| match expr {
             Expr::OuterReferenceColumn(planned, column) => {
-                let field = self.field(&column).map_or(planned, Arc::clone);
+                let field = self.field(&column).unwrap_or(&planned).as_ref().clone();
+                let field = Arc::new(field.with_nullable(true));
                 Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
             }
             other => Ok(Transformed::no(other)),

@@ -208,8 +208,15 @@ impl Unnesting<'_> {
 
     /// One node, whose inputs are rewritten already.
     fn node(&mut self, node: LogicalPlan) -> Result<LogicalPlan> {
-        // What may be NULL in an input may have changed.
-        let node = node.recompute_schema()?;
+        // An input's columns may have become nullable: DataFusion takes a scalar subquery for NOT NULL
+        // if its column is, even though it may return no row.
+        let node = match node {
+            // `recompute_schema` leaves the schema of a union unchanged.
+            LogicalPlan::Union(union) => {
+                LogicalPlan::Union(Union::try_new_with_loose_types(union.inputs)?)
+            }
+            node => node.recompute_schema()?,
+        };
         match node {
             LogicalPlan::Join(join) if is_lateral(&join.right) => self.lateral(join),
             node if !holds_subquery(&node) => Ok(node),

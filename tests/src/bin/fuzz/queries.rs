@@ -13,7 +13,9 @@ const GUARDED: &str = "CASE WHEN # <> 0 THEN 100 / # END; CASE WHEN # = 0 THEN 0
 /// Several conditions on one column, which an optimizer may combine. `#` is an integer column.
 const COMBINED: &str = "# IN (1, 2, 3, 7); # NOT IN (1, 2, 3, 7); # IN (0, 4, 5, 100); \
     # NOT IN (0, 4, 5, 100); # NOT IN (2, 3, 4, NULL); # = 1; # = 2; # <> 1; # > 0; # <= 0; \
-    # IS NULL; # BETWEEN 1 AND 2; #::numeric > 1.5; # < 2.5; #::text = '1'";
+    # IS NULL; # BETWEEN 1 AND 2; #::numeric > 1.5; # < 2.5; #::text = '1'; \
+    # NOT IN (SELECT 1 UNION ALL SELECT (SELECT k FROM t0 WHERE k = 100)); \
+    (SELECT (SELECT 3 NOT IN (SELECT e.n)) FROM (SELECT (SELECT 2 WHERE # > 1) AS n) AS e)";
 
 /// Arrays of every type and of two dimensions.
 const ARRAYS: &str = "ARRAY[$any]; ARRAY[$like, $like]; pg_typeof(ARRAY[$any])::text; \
