@@ -52,7 +52,7 @@ const SYNTAX: &[(Kind, &str)] = &[
          ($int, $text) = ($int, $text); ($int, $text) < ($int, $text); \
          ($int, $int) IN ((1, 1), ($int, 2)); $int = ANY ($ints); $int <> ALL ($ints); \
          $text < ANY ($texts); $char = ANY (ARRAY['a ', 'b']); nullif($char, $text) IS NULL; \
-         $text SIMILAR TO '\\d+'; $int IN (((SELECT 1)) + $int, $int); \
+         $text SIMILAR TO '\\d+'; $int IN (((SELECT 1)) * $int, $int); \
          $int NOT IN ((VALUES (2)), $int); $int IN (((SELECT 1) LIMIT 1), $int); \
          $numeric::int = $int; $bigint::float8 > $float8",
     ),
