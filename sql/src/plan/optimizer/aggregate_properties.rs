@@ -11,8 +11,9 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecu
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::SetMonotonicity;
+use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_expr::window::{SlidingAggregateWindowExpr, WindowExpr};
-use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateOutputMode};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
@@ -69,7 +70,8 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for HideFalseOrders<R> {
             Ok(if plan.downcast_ref().is_some_and(returns_groups) {
                 Transformed::yes(HidingExec::over(plan, Hidden::OrderOfHashedGroups))
             } else if window_calls(&plan).iter().any(is_monotonic_and_moving) {
-                Transformed::yes(HidingExec::over(plan, Hidden::OrderOfWindowResults))
+                let first = plan.schema().fields().len() - window_calls(&plan).len();
+                Transformed::yes(HidingExec::over(plan, Hidden::OrderOfWindowResults { first }))
             } else {
                 Transformed::no(plan)
             })
@@ -127,8 +129,10 @@ enum Hidden {
     /// hash table returns a group late if its hash collides with another.
     OrderOfHashedGroups,
     /// If `x` is sorted, DataFusion assumes that `count(x)` over a moving frame only grows. But it falls
-    /// at each new partition, and where `x` is NULL.
-    OrderOfWindowResults,
+    /// at each new partition, and where `x` is NULL. The results are the columns from `first` on.
+    OrderOfWindowResults {
+        first: usize,
+    },
 }
 
 /// The rows of its input, of which less is known.
@@ -151,12 +155,16 @@ impl HidingExec {
                 }
                 known
             }
-            Hidden::OrderOfWindowResults => {
-                let mut known = input.equivalence_properties().clone();
+            // The input need not be the window operator: that is wrapped to meter its memory.
+            Hidden::OrderOfWindowResults { first } => {
+                let claimed = input.equivalence_properties();
+                let holds = |by: &PhysicalSortExpr| {
+                    collect_columns(&by.expr).iter().all(|column| column.index() < first)
+                };
+                let orders = claimed.oeq_class().iter();
+                let mut known = claimed.clone();
                 known.clear_orderings();
-                if let ([_, ..], [rows]) = (window_calls(&input), input.children().as_slice()) {
-                    known.add_orderings(rows.equivalence_properties().oeq_class().clone());
-                }
+                known.add_orderings(orders.map(|order| order.iter().cloned().take_while(holds)));
                 known
             }
         };
@@ -175,7 +183,7 @@ impl ExecutionPlan for HidingExec {
     fn name(&self) -> &'static str {
         match self.hidden {
             Hidden::Everything => "SubtotalsExec",
-            Hidden::OrderOfHashedGroups | Hidden::OrderOfWindowResults => "UnorderedExec",
+            Hidden::OrderOfHashedGroups | Hidden::OrderOfWindowResults { .. } => "UnorderedExec",
         }
     }
 
