@@ -30,6 +30,14 @@ pub fn code(outcome: &Outcome) -> &str {
 /// Whether a statement failed because of the values that it met.
 fn is_data_fault(outcome: &Outcome) -> bool {
     ["21", "22", "23", "54"].iter().any(|class| code(outcome).starts_with(class))
+        || is_bad_number_format(outcome)
+}
+
+/// Whether `to_char` or `to_number` refused its format. That is a syntax error, but arises only if the call is evaluated.
+fn is_bad_number_format(outcome: &Outcome) -> bool {
+    let starts = ["cannot use \"", "\"9\" must", "\"0\" must", "\"EEEE\" ", "multiple decimal"];
+    code(outcome) == "42601"
+        && outcome.error.iter().any(|error| starts.iter().any(|it| error.1.starts_with(it)))
 }
 
 /// Compares two answers. `postgres` decides whether values that are written differently are equal.
