@@ -9,7 +9,7 @@ use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{
-    AcrossPartitions, ConstExpr, EquivalenceProperties, LexOrdering, PhysicalExpr, PhysicalSortExpr,
+    AcrossPartitions, ConstExpr, EquivalenceProperties, PhysicalExpr, PhysicalSortExpr,
 };
 use meridian_sql_types::PgType;
 use meridian_storage::Order;
@@ -28,9 +28,14 @@ pub(super) fn equivalences(
     if scan.partial.is_some() {
         return equivalences;
     }
-    if let Some(ordering) = LexOrdering::new(ordering(scan, path, reverse)) {
-        equivalences.add_ordering(ordering);
-    }
+    // DataFusion derives the order of the other columns from the constants below, but a window operator
+    // forgets it. It is therefore stated too.
+    let whole = ordering(scan, path, reverse);
+    let varies = |by: &PhysicalSortExpr| {
+        by.expr.downcast_ref::<Column>().is_none_or(|column| !is_fixed(scan, column.name()))
+    };
+    let varying = whole.iter().filter(|by| varies(by)).cloned().collect();
+    equivalences.add_orderings([whole, varying]);
     let constants = scan.projection.iter().enumerate().filter_map(|(place, &position)| {
         let name = &scan.table.columns[position].name;
         let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(name, place));
