@@ -1,18 +1,20 @@
 //! An optimizer rule that pushes the first phase of an aggregate down to the tablets.
 
+use std::fmt;
 use std::sync::Arc;
 
-use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
+use datafusion::common::{Result, internal_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::Volatility;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
-use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 
 use super::extremes::Extremes;
 use super::operator::ScanExec;
@@ -105,8 +107,66 @@ fn divided(
         schema,
     )?);
     // What is above may count on the order of the groups.
-    Ok(Some(match aggregate.properties().output_ordering() {
+    let sorted: Arc<dyn ExecutionPlan> = match aggregate.properties().output_ordering() {
         Some(order) => Arc::new(SortExec::new(order.clone(), second)),
         None => second,
-    }))
+    };
+    let known = aggregate.properties().equivalence_properties();
+    let knows_more = !known.eq_group().is_empty() || known.oeq_class().len() > 1;
+    if !knows_more || !groups.is_single() || groups.is_true_no_grouping() {
+        return Ok(Some(sorted));
+    }
+    let properties = PlanProperties::clone(sorted.properties()).with_eq_properties(known.clone());
+    Ok(Some(Arc::new(GroupsExec { input: sorted, properties: Arc::new(properties) })))
+}
+
+/// The rows of a divided aggregate, with the constant columns, equal columns and orders of the undivided
+/// one. The operators above were planned with those, and a window operator fails without them.
+#[derive(Debug)]
+struct GroupsExec {
+    input: Arc<dyn ExecutionPlan>,
+    properties: Arc<PlanProperties>,
+}
+
+impl DisplayAs for GroupsExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for GroupsExec {
+    fn name(&self) -> &'static str {
+        "GroupsExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        vec![&self.input]
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        mut inputs: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let Some(input) = inputs.pop() else { return internal_err!("no input") };
+        Ok(Arc::new(Self { input, properties: Arc::clone(&self.properties) }))
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        self.input.execute(partition, context)
+    }
 }
