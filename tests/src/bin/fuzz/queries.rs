@@ -76,6 +76,15 @@ const RESORTED: &[&str] = &[
      sum(c) OVER (PARTITION BY a) FROM # ORDER BY 1",
 ];
 
+/// Windows that need no sort, because all rows of `#` have one value in the column `@`.
+const ONE_VALUE: &[&str] = &[
+    "SELECT @, sum(count(*)) OVER (PARTITION BY @) FROM # GROUP BY @",
+    "SELECT k, count(*) OVER (PARTITION BY @ ORDER BY k) FROM # GROUP BY @, k",
+    "SELECT k, @, rank() OVER (ORDER BY k), count(*) OVER (PARTITION BY k) FROM #",
+    "SELECT n, v, rank() OVER (ORDER BY k) \
+     FROM (SELECT k, @ AS v, row_number() OVER (ORDER BY @, k) AS n FROM #) AS r",
+];
+
 impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
@@ -97,7 +106,8 @@ impl Author<'_> {
             47 => self.resorted(),
             56 | 57 => self.pattern_match(),
             58.. => format!("SELECT {}", self.one_of(COMPOSITES, 0)),
-            43..47 => self.lookup_join(),
+            46 => self.one_value(),
+            43..46 => self.lookup_join(),
             16 => self.colliding_join(),
             17..20 => self.narrow_range(),
             40 | 41 => self.combined(),
@@ -177,6 +187,13 @@ impl Author<'_> {
         let rows = format!("SELECT k / 2, nullif(k % 2, 0), nullif(1 - k % 2, 0) FROM {table}");
         let sorted = format!("(SELECT * FROM ({rows}) AS r (a, b, c) ORDER BY abs(a)) AS s");
         self.chance.pick(RESORTED).replace('#', &sorted)
+    }
+
+    fn one_value(&mut self) -> String {
+        let from = self.table();
+        let column = self.column("int").unwrap_or_default();
+        let rows = format!("{from} WHERE {column} = {}", self.chance.below(3));
+        self.chance.pick(ONE_VALUE).replace('#', &rows).replace('@', &column)
     }
 
     /// A sort, DISTINCT or aggregate of a few keys of one table, which has a row plan.

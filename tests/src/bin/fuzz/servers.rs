@@ -15,6 +15,9 @@ use crate::schema::{self, Table};
 
 const NOT_SUPPORTED: &str = "0A000";
 
+/// Parts of messages that have that code, but mean that the optimizer left out a sort.
+const MISSING_SORT: [&str; 2] = ["does not satisfy order requirements", "expects PARTITION BY"];
+
 /// Meridian, and the port of a PostgreSQL server.
 pub struct Servers {
     pub meridian: Server,
@@ -154,6 +157,9 @@ impl Counts {
         let Some((_, message)) = outcome.error.as_ref().filter(|e| e.0 == NOT_SUPPORTED) else {
             return false;
         };
+        if MISSING_SORT.iter().any(|part| message.contains(part)) {
+            return false;
+        }
         let words = message.chars().filter(|c| !c.is_ascii_digit()).take(80);
         *self.refused.entry(words.collect()).or_default() += 1;
         true
