@@ -20,6 +20,7 @@
 mod aggregate_properties;
 mod build_side;
 mod checked_arithmetic;
+mod computed_keys;
 mod cross_joins;
 mod duplicate_names;
 mod dynamic_filters;
@@ -57,6 +58,8 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
     vec![
         Arc::new(logical::optimize_unions::OptimizeUnions::new()),
         Arc::new(simplify::Simplify),
+        // Before EXCLUDE copies the keys of a window.
+        Arc::new(computed_keys::ComputeKeys),
         Arc::new(frame_exclusion::ExcludeRows),
         Arc::new(logical::replace_distinct_aggregate::ReplaceDistinctWithAggregate::new()),
         // It would let NULL equal NULL in the keys that it adds.

@@ -45,6 +45,9 @@ const VOLATILE: &[&str] = &[
     "SELECT count(*), nextval('calls') FROM (SELECT k, nextval('calls') FROM # LIMIT 2) AS r",
     "SELECT count(*), nextval('calls') FROM (SELECT k, nextval('calls') FROM # LIMIT 999) AS r WHERE k = 2",
     "SELECT nextval('calls') WHERE EXISTS (SELECT nextval('calls') FROM #)",
+    "SELECT count(DISTINCT r) <= 2, max(k) \
+     FROM (SELECT k, rank() OVER (ORDER BY floor(random() * 2)) AS r FROM #) AS w",
+    "SELECT count(*) FROM (SELECT * FROM # ORDER BY random() LIMIT 3) AS r",
 ];
 
 /// Queries with a column `k`. `#` is a join of `a` and `b`, which both have a column of that name, and
