@@ -32,7 +32,7 @@ impl OptimizerRule for ComputeKeys {
         plan: LogicalPlan,
         config: &dyn OptimizerConfig,
     ) -> Result<Transformed<LogicalPlan>> {
-        let mut keys = Keys { computed: Vec::new(), config };
+        let mut keys = Keys { computed: Vec::new(), unshared: 0, node: &plan, config };
         let schema = Arc::clone(plan.schema());
         let with_keys = match &plan {
             LogicalPlan::Sort(sort) if sort.expr.iter().any(|by| by.expr.is_volatile()) => {
@@ -41,11 +41,11 @@ impl OptimizerRule for ComputeKeys {
                 LogicalPlan::Sort(Sort { expr, input: keys.over(&sort.input)?, fetch: sort.fetch })
             }
             LogicalPlan::Window(window) if window.window_expr.iter().any(has_key_to_compute) => {
-                let calls = keys.replace_in_calls(&plan, &window.window_expr);
+                let calls = keys.replace_in_calls(&window.window_expr);
                 LogicalPlan::Window(Window::try_new(calls, keys.over(&window.input)?)?)
             }
             LogicalPlan::Aggregate(it) if it.aggr_expr.iter().any(has_key_to_compute) => {
-                let calls = keys.replace_in_calls(&plan, &it.aggr_expr);
+                let calls = keys.replace_in_calls(&it.aggr_expr);
                 let (input, groups) = (keys.over(&it.input)?, it.group_expr.clone());
                 let aggregate = Aggregate::try_new_with_schema(input, groups, calls, schema)?;
                 return Ok(Transformed::yes(LogicalPlan::Aggregate(aggregate)));
@@ -74,6 +74,9 @@ fn has_key_to_compute(call: &Expr) -> bool {
 /// The computed keys of one node, with the names of their columns.
 struct Keys<'a> {
     computed: Vec<(Expr, String)>,
+    /// How many keys belong to earlier aggregate calls. Each call has its own values of a volatile key.
+    unshared: usize,
+    node: &'a LogicalPlan,
     config: &'a dyn OptimizerConfig,
 }
 
@@ -83,16 +86,30 @@ impl Keys<'_> {
         if !must_be_computed(key) {
             return;
         }
-        let place = self.computed.iter().position(|(known, _)| known == key).unwrap_or_else(|| {
-            self.computed.push((key.clone(), self.config.alias_generator().next("__key")));
-            self.computed.len() - 1
-        });
-        *key = Expr::Column(Column::new_unqualified(&self.computed[place].1));
+        let known = self.computed[self.unshared..].iter().find(|(known, _)| known == key);
+        let name = if let Some((_, name)) = known {
+            name.clone()
+        } else {
+            let name = self.unused_name();
+            self.computed.push((key.clone(), name.clone()));
+            name
+        };
+        *key = Expr::Column(Column::new_unqualified(name));
     }
 
-    /// The calls of `node` with their keys replaced, under the same names.
-    fn replace_in_calls(&mut self, node: &LogicalPlan, calls: &[Expr]) -> Vec<Expr> {
-        let names = NamePreserver::new(node);
+    fn unused_name(&self) -> String {
+        let inputs = self.node.inputs();
+        loop {
+            let name = self.config.alias_generator().next("__key");
+            if !inputs.iter().any(|input| input.schema().has_column_with_unqualified_name(&name)) {
+                return name;
+            }
+        }
+    }
+
+    /// The node's calls with their keys replaced, under the same names.
+    fn replace_in_calls(&mut self, calls: &[Expr]) -> Vec<Expr> {
+        let names = NamePreserver::new(self.node);
         let replaced = calls.iter().map(|call| {
             let (name, mut call) = (names.save(call), call.clone());
             self.replace_in_call(&mut call);
@@ -115,6 +132,9 @@ impl Keys<'_> {
                     arguments.iter_mut().filter(|it| order.iter().any(|by| by.expr == **it));
                 sorted.for_each(|argument| self.replace(argument));
                 order.iter_mut().for_each(|by| self.replace(&mut by.expr));
+                if self.computed.iter().any(|(key, _)| key.is_volatile()) {
+                    self.unshared = self.computed.len();
+                }
             }
             _ => {}
         }
