@@ -32,6 +32,10 @@ use self::outer_columns::{OuterColumns, has_lateral};
 use super::cte::recursive;
 use crate::tree::{PlanTree, Tree};
 
+/// The aggregates for which ORDER BY matters. The JSON and ordered-set aggregates use `array_agg`.
+const DEPEND_ON_ORDER: [&str; 5] =
+    ["array_agg", "string_agg", "first_value", "last_value", "nth_value"];
+
 /// Settles quoted literals and casts everywhere in a fresh plan. Constants are read in a format of their own:
 /// a view's are those of when it was made.
 pub(crate) fn coerce(
@@ -179,6 +183,10 @@ fn coerce_expr(
             if params.distinct && !params.order_by.iter().all(|by| params.args.contains(&by.expr)) {
                 let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
                 return Err(external(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)));
+            }
+            // DataFusion passes the keys as further arguments, which `count` or `avg` would aggregate.
+            if !DEPEND_ON_ORDER.contains(&call.func.name()) {
+                params.order_by.clear();
             }
             guards::filter_arguments(&mut params.args, params.filter.as_deref(), schema);
             for by in &mut params.order_by {

@@ -106,6 +106,9 @@ impl Author<'_> {
             _ if arguments != "*" && self.chance.one_in(4) => {
                 format!("{name}(DISTINCT {arguments})")
             }
+            (false, Some(order)) if arguments != "*" && self.chance.one_in(4) => {
+                format!("{name}({arguments} ORDER BY {order})")
+            }
             _ => format!("{name}({arguments})"),
         };
         if self.chance.one_in(5) {
