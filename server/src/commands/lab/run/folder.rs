@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use meridian_lab::experiments::ClientSettings;
@@ -17,13 +18,27 @@ use meridian_truetime::World;
 use super::OutputArgs;
 use super::error::{SweepError, at};
 
-/// The folder that `--out` names, or `runs/NAME-DATE`.
-pub(super) fn choose(name: &str, output: &OutputArgs) -> PathBuf {
-    output.out.clone().unwrap_or_else(|| {
-        let now = World::real(fresh_seed()).true_time().to_string();
-        let now: String = now.chars().take(19).map(|c| if c == ':' { '-' } else { c }).collect();
-        PathBuf::from("runs").join(format!("{}-{now}", name.replace('/', "-")))
-    })
+/// The folder that `--out` names, or a new one called `runs/NAME-DATE`.
+pub(super) fn choose(name: &str, output: &OutputArgs) -> Result<PathBuf, SweepError> {
+    if let Some(folder) = &output.out {
+        return Ok(folder.clone());
+    }
+    let now = World::real(fresh_seed()).true_time().to_string();
+    let now: String = now.chars().take(19).map(|c| if c == ':' { '-' } else { c }).collect();
+    create_new(Path::new("runs"), &format!("{}-{now}", name.replace('/', "-")))
+}
+
+/// Creates the folder `name`, or `name-2` and so on if other commands have started in the same second.
+fn create_new(parent: &Path, name: &str) -> Result<PathBuf, SweepError> {
+    at(parent, fs::create_dir_all(parent))?;
+    let (mut folder, mut number) = (parent.join(name), 1);
+    loop {
+        match fs::create_dir(&folder) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
+            created => return at(&folder, created).map(|()| folder),
+        }
+        folder = parent.join(format!("{name}-{number}"));
+    }
 }
 
 /// Saves the experiment's text and its input files, which `files` maps from their paths as written
@@ -111,4 +126,18 @@ fn run_json(run: &Run, clients: &ClientSettings, details: &RunDetails) -> serde_
         "cluster": details.cluster, "statements": details.statements, "downtime": details.downtime,
         "concurrency": details.concurrency,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_that_start_in_the_same_second_get_different_folders() {
+        let temporary = tempfile::tempdir().expect("a folder");
+        let runs = temporary.path().join("runs");
+        for expected in ["a", "a-2", "a-3"] {
+            assert_eq!(create_new(&runs, "a").expect("a new folder"), runs.join(expected));
+        }
+    }
 }

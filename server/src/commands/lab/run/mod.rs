@@ -133,7 +133,7 @@ pub(super) async fn perform(
     validate(&experiment)?;
     let servers = Servers::find(&experiment, urls).await?;
     lengthen_for_commit_wait(&mut experiment);
-    let folder = folder::choose(experiment.name(), output);
+    let folder = folder::choose(experiment.name(), output)?;
     folder::prepare(&folder, &experiment.text, &files, output.resume)?;
     at(&folder, std::fs::create_dir_all(folder.join("runs")))?;
     let outcomes = Sweep::new(&experiment, &folder, servers).run_until_signal(output.jobs)?;

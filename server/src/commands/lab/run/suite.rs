@@ -21,7 +21,7 @@ pub(super) async fn run(mut suite: Suite, text: &str, args: &RunArgs) -> Result<
     if suite.title.is_empty() {
         suite.title = name.to_string();
     }
-    let folder = folder::choose(&name, &args.output);
+    let folder = folder::choose(&name, &args.output)?;
     folder::prepare(&folder, text, &BTreeMap::new(), args.output.resume)?;
     let mut finished = Vec::new();
     for (part, experiment) in suite.parts.iter().zip(experiments) {
