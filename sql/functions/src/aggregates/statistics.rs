@@ -138,13 +138,17 @@ struct Moments {
 }
 
 impl Moments {
-    fn add(&mut self, y: f64, x: f64) -> Result<(), SqlError> {
+    fn add(&mut self, kind: Kind, y: f64, x: f64) -> Result<(), SqlError> {
         let before = *self;
         (self.n, self.sx, self.sy) = (self.n + 1.0, self.sx + x, self.sy + y);
         if before.n > 0.0 {
             let (dx, dy) = (x * self.n - self.sx, y * self.n - self.sy);
             let scale = 1.0 / (self.n * before.n);
-            self.sxx += dx * dx * scale;
+            // PostgreSQL rounds differently in the aggregates of one argument.
+            self.sxx += match kind {
+                Kind::Spread { .. } => dx * dx / (self.n * before.n),
+                _ => dx * dx * scale,
+            };
             self.syy += dy * dy * scale;
             self.sxy += dx * dy * scale;
         }
@@ -216,7 +220,7 @@ impl Accumulator for Floats {
         let column = |at: usize| values[at].as_primitive::<Float64Type>();
         let pairs = column(0).iter().zip(column(values.len() - 1));
         let mut pairs = pairs.filter_map(|(y, x)| y.zip(x));
-        pairs.try_for_each(|(y, x)| self.moments.add(y, x)).map_err(external)
+        pairs.try_for_each(|(y, x)| self.moments.add(self.kind, y, x)).map_err(external)
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
