@@ -1,7 +1,9 @@
 //! The aggregates whose results or types differ between DataFusion and PostgreSQL.
 
+mod deferred;
 mod min_max;
 mod moving;
+mod sorted;
 mod statistics;
 mod sum;
 
@@ -58,6 +60,20 @@ pub fn coerce_arguments(
         _ => {}
     }
     Ok(())
+}
+
+/// Adapts an aggregate to a call with ORDER BY. Most of DataFusion's either ignore the keys or take
+/// them for further arguments. Call this after [`coerce_arguments`], which does not recognize the
+/// adapted function.
+pub fn for_order_by(function: &mut Arc<AggregateUDF>) {
+    // The JSON and ordered-set aggregates use `array_agg`.
+    let sorts = matches!(
+        function.name(),
+        "array_agg" | "string_agg" | "first_value" | "last_value" | "nth_value"
+    );
+    if !sorts && !function.inner().is::<sorted::Sorted>() {
+        *function = Arc::new(AggregateUDF::from(sorted::Sorted(Arc::clone(function))));
+    }
 }
 
 /// Adapts an aggregate to a window frame whose start moves, unless it can take rows back exactly.

@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
-use datafusion::arrow::datatypes::{DataType, FieldRef, Schema};
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
-use datafusion::physical_expr::PhysicalExpr;
+
+use super::deferred::DeferredCall;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Recomputed(pub(super) Arc<AggregateUDF>);
@@ -42,25 +43,14 @@ impl AggregateUDFImpl for Recomputed {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(Frame {
-            function: Arc::clone(&self.0),
-            return_field: args.return_field,
-            schema: args.schema.clone(),
-            arguments: args.exprs.to_vec(),
-            fields: args.expr_fields.to_vec(),
-            rows: VecDeque::new(),
-        }))
+        Ok(Box::new(Frame { call: DeferredCall::new(&self.0, &args), rows: VecDeque::new() }))
     }
 }
 
-/// The rows in the frame, and what is needed to make an accumulator for them.
+/// The rows in the frame.
 #[derive(Debug)]
 struct Frame {
-    function: Arc<AggregateUDF>,
-    return_field: FieldRef,
-    schema: Schema,
-    arguments: Vec<Arc<dyn PhysicalExpr>>,
-    fields: Vec<FieldRef>,
+    call: DeferredCall,
     /// The arguments, in batches.
     rows: VecDeque<Vec<ArrayRef>>,
 }
@@ -95,19 +85,7 @@ impl Accumulator for Frame {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let mut accumulator = self.function.accumulator(AccumulatorArgs {
-            return_field: Arc::clone(&self.return_field),
-            schema: &self.schema,
-            ignore_nulls: false,
-            order_bys: &[],
-            is_reversed: false,
-            name: self.function.name(),
-            is_distinct: false,
-            exprs: &self.arguments,
-            expr_fields: &self.fields,
-        })?;
-        self.rows.iter().try_for_each(|batch| accumulator.update_batch(batch))?;
-        accumulator.evaluate()
+        self.call.evaluate(&self.rows)
     }
 
     fn size(&self) -> usize {

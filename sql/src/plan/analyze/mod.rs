@@ -32,10 +32,6 @@ use self::outer_columns::{OuterColumns, has_lateral};
 use super::cte::recursive;
 use crate::tree::{PlanTree, Tree};
 
-/// The aggregates for which ORDER BY matters. The JSON and ordered-set aggregates use `array_agg`.
-const DEPEND_ON_ORDER: [&str; 5] =
-    ["array_agg", "string_agg", "first_value", "last_value", "nth_value"];
-
 /// Settles quoted literals and casts everywhere in a fresh plan. Constants are read in a format of their own:
 /// a view's are those of when it was made.
 pub(crate) fn coerce(
@@ -184,10 +180,6 @@ fn coerce_expr(
                 let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
                 return Err(external(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)));
             }
-            // DataFusion passes the keys as further arguments, which `count` or `avg` would aggregate.
-            if !DEPEND_ON_ORDER.contains(&call.func.name()) {
-                params.order_by.clear();
-            }
             guards::filter_arguments(&mut params.args, params.filter.as_deref(), schema);
             for by in &mut params.order_by {
                 let key = std::slice::from_mut(&mut by.expr);
@@ -198,6 +190,9 @@ fn coerce_expr(
                 params.args.iter_mut().for_each(|argument| comparison::to_key(argument, schema));
             }
             comparison::to_sort_keys(&mut params.order_by, schema);
+            if !params.order_by.is_empty() {
+                aggregates::for_order_by(&mut call.func);
+            }
             Ok(Transformed::yes(Expr::AggregateFunction(call)))
         }
         Expr::WindowFunction(mut call) => {

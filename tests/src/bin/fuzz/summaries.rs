@@ -103,6 +103,12 @@ impl Author<'_> {
         let mut call = match (sequential, self.total_order()) {
             (true, Some(order)) => format!("{name}({arguments} ORDER BY {order})"),
             (true, None) => "count(*)".to_owned(),
+            // The small terms are lost unless the large ones have cancelled out.
+            (false, Some(order)) if self.chance.one_in(12) => {
+                let term = "(CASE $int % 3 WHEN 0 THEN 1e16 WHEN 1 THEN -1e16 ELSE 1 END)::float8";
+                let term = self.fill(term, "int", 0);
+                format!("{}({term} ORDER BY {order})", self.chance.pick(&["sum", "avg"]))
+            }
             _ if arguments != "*" && self.chance.one_in(4) => {
                 format!("{name}(DISTINCT {arguments})")
             }
