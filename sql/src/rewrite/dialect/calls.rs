@@ -83,7 +83,9 @@ pub(super) fn count_rows(function: &mut Function) {
     if is_count
         && list.duplicate_treatment != Some(DuplicateTreatment::Distinct)
         && let [FunctionArg::Unnamed(arg)] = list.args.as_mut_slice()
-        && matches!(arg, FunctionArgExpr::Expr(Expr::Value(value)) if value.value != Value::Null)
+        && let FunctionArgExpr::Expr(Expr::Value(value)) = arg
+        // A parameter may turn out to be NULL.
+        && !matches!(value.value, Value::Null | Value::Placeholder(_))
     {
         *arg = FunctionArgExpr::Wildcard;
     }

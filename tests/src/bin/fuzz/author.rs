@@ -38,14 +38,16 @@ pub struct Certainty {
     pub strict: bool,
 }
 
+/// The type and the value of a parameter. Type 0 leaves the type to the server.
+type Parameter = (u32, Option<&'static str>);
+
 /// A statement.
 #[derive(Clone, Debug, Default)]
 pub struct Statement {
     pub text: String,
     /// The text with parameters in the place of constants.
     pub template: String,
-    /// The type and the value of each parameter. Type 0 leaves the type to the server.
-    pub parameters: Vec<(u32, &'static str)>,
+    pub parameters: Vec<Parameter>,
     pub certainty: Certainty,
     /// It changes nothing.
     pub reads: bool,
@@ -75,7 +77,7 @@ pub struct Author<'t> {
     pub names: usize,
     pub certainty: Certainty,
     /// Each constant as a literal and as a parameter.
-    constants: Vec<(String, (u32, &'static str))>,
+    constants: Vec<(String, Parameter)>,
 }
 
 impl<'t> Author<'t> {
@@ -130,17 +132,24 @@ impl<'t> Author<'t> {
         if kind == "char" {
             return known.literal(value);
         }
-        self.mark(known.literal(value), (known.oid, value))
+        self.mark(known.literal(value), (known.oid, Some(value)))
+    }
+
+    /// The NULL of a type.
+    pub fn null(&mut self, kind: Kind) -> String {
+        let known = types::named(kind);
+        let literal = format!("NULL::{}", known.name);
+        if kind == "char" { literal } else { self.mark(literal, (known.oid, None)) }
     }
 
     /// A constant that takes its type from its context.
     pub fn untyped(&mut self, kind: Kind) -> String {
         let value = types::named(kind).value(&mut self.chance);
-        self.mark(quoted(value), (0, value))
+        self.mark(quoted(value), (0, Some(value)))
     }
 
     /// A constant, given as a literal and as a parameter.
-    pub fn mark(&mut self, literal: String, parameter: (u32, &'static str)) -> String {
+    pub fn mark(&mut self, literal: String, parameter: Parameter) -> String {
         self.constants.push((literal, parameter));
         format!("{MARK}{}{MARK}", self.constants.len() - 1)
     }

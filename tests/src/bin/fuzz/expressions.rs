@@ -24,7 +24,7 @@ impl Author<'_> {
                 None => (self.constant(kind), Level::Cast),
             },
             11..15 => (self.constant(kind), Level::Cast),
-            15 => (format!("NULL::{}", types::named(kind).name), Level::Cast),
+            15 => (self.null(kind), Level::Cast),
             16 | 17 if self.names <= MOST_NAMES => (self.subquery(kind, depth - 1), Level::Operand),
             18 | 19 => self.passed_on(kind, depth - 1),
             20 if matches!(kind, "int" | "text") => (self.element(kind, depth - 1), Level::Operand),

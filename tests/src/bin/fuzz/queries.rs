@@ -302,7 +302,7 @@ impl Author<'_> {
             " LIMIT #",
         ];
         let (limit, rows) = (*self.chance.pick(&limits), *self.chance.pick(&["2", "0"]));
-        limit.replace('#', &self.mark(rows.to_owned(), (0, rows)))
+        limit.replace('#', &self.mark(rows.to_owned(), (0, Some(rows))))
     }
 
     /// ORDER BY all columns of the statement, of whose equal values it may show any.

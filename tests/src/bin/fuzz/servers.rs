@@ -179,8 +179,9 @@ async fn ask_with_parameters(server: &mut Raw, statement: &Statement) -> Outcome
     let mut bind = [&[0; 4][..], &count].concat();
     for (oid, value) in &statement.parameters {
         parse.extend(oid.to_be_bytes());
-        bind.extend(u32::try_from(value.len()).expect("a short value").to_be_bytes());
-        bind.extend(value.as_bytes());
+        let length = value.map_or(-1, |value| i32::try_from(value.len()).expect("a short value"));
+        bind.extend(length.to_be_bytes());
+        bind.extend(value.unwrap_or_default().as_bytes());
     }
     bind.extend([0, 0]);
     let messages =
