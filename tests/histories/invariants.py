@@ -3,7 +3,7 @@
 import re
 
 from .connection import Connection
-from .model import Failure, Result, Row, Transaction
+from .model import CONFLICTS, Failure, Result, Row, Transaction
 from .state import MISSING, State
 
 
@@ -48,9 +48,23 @@ def check_indexes(connection: Connection, state: State, before: State) -> None:
             raise Failure("damaged index", f"{table}: {result}")
 
 
+def met_rollback(aborted: Transaction, observed: list[Transaction]) -> bool:
+    """Whether NOWAIT failed right after a rollback, which releases its locks in the background."""
+    earlier = [other for other in observed if other.end < aborted.start]
+    failed = next(event for event in aborted.events if event.result.error in CONFLICTS)
+    return (
+        failed.result.error == "55P03"
+        and "NOWAIT" in failed.step.text
+        and bool(earlier)
+        and not max(earlier, key=lambda other: other.end).committed
+    )
+
+
 def check_conflicts(observed: list[Transaction]) -> None:
     """Checks that every aborted transaction has overlapped with another transaction."""
     for aborted in (transaction for transaction in observed if transaction.aborted):
+        if met_rollback(aborted, observed):
+            continue
         others = (other for other in observed if other is not aborted)
         if not any(other.start < aborted.end and aborted.start < other.end for other in others):
             script = "; ".join(event.step.text for event in aborted.events)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from .chain import Run
 from .checker import Checker
-from .invariants import check_state
+from .invariants import check_conflicts, check_state
 from .model import Event, Failure, History, Result, Step, transactions
 from .reference import empty_database
 from .script import parse, render
@@ -32,6 +32,21 @@ def events(*lines: Line) -> list[Event]:
         Event(Step(session, sql), result, 2 * at, 2 * at + 1)
         for at, (session, sql, result) in enumerate(lines)
     ]
+
+
+class ConflictTest(unittest.TestCase):
+    def test_only_nowait_right_after_a_rollback_may_fail_alone(self) -> None:
+        def check(end: str, *lines: Line) -> None:
+            holder = command("a1", "BEGIN"), ("a1", WRITE, UPDATED), command("a1", end)
+            check_conflicts(transactions(events(*holder, *lines)))
+
+        locked = Result(error="55P03")
+        nowait = "b2", f"{READ} FOR UPDATE NOWAIT", locked
+        check("ROLLBACK", nowait)
+        self.assertRaises(Failure, check, "COMMIT", nowait)
+        self.assertRaises(Failure, check, "ROLLBACK", ("b2", WRITE, UPDATED), nowait)
+        self.assertRaises(Failure, check, "ROLLBACK", ("b2", WRITE, locked))
+        self.assertRaises(Failure, check, "ROLLBACK", (*nowait[:2], Result(error="40001")))
 
 
 class CheckerTest(unittest.TestCase):
