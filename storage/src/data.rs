@@ -12,10 +12,10 @@
 //! ```
 //!
 //! In the file a version's key is the row's key followed by the timestamp, compared as key
-//! ascending, then timestamp *descending*. So the version that a read looks for is the first
-//! entry at or behind `(key, at)`, one descent of the tree, and a scan meets each key's newest
-//! version first. (The two parts are compared one after the other, not as one string: a key may
-//! be a prefix of another.)
+//! ascending, then timestamp *descending*. So a lookup or a scan meets each key's newest version
+//! first. (The two parts are compared one after the other, not as one string: a key may be a prefix
+//! of another.) Most versions move to a second table when they are replaced, so that the current rows
+//! stay close together; see `history.rs`.
 //!
 //! Beside the rows there are *records*: named values without versions, in which the layers above
 //! keep what must change in step with the rows (a tablet's descriptor, how far its log is
@@ -39,6 +39,7 @@ mod batch;
 mod deleted;
 mod estimate;
 mod file;
+mod history;
 mod insertion;
 mod memtable;
 mod merge;
@@ -47,6 +48,8 @@ mod scan;
 mod scratch;
 mod small_key;
 mod spool;
+mod stored_value;
+mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -67,6 +70,7 @@ pub use self::scratch::Scratch;
 use self::scratch::ScratchSpace;
 pub use self::spool::Spool;
 use self::spool::SpoolSpace;
+use self::stored_value::StoredValue;
 use crate::compaction::count_removed;
 use crate::database::OpenFile;
 use crate::disk::{Disk, Stall};
@@ -78,8 +82,8 @@ use crate::writer::{Done, Sink, Writer};
 /// The name of the file.
 pub(crate) const DATA_FILE: &str = "data.redb";
 
-/// Versions of rows; `None` is a tombstone.
-const ROWS: TableDefinition<RowKey, Option<&[u8]>> = TableDefinition::new("rows");
+/// The versions of rows, except those in the [`history`].
+const ROWS: TableDefinition<RowKey, StoredValue<'static>> = TableDefinition::new("rows");
 /// Records by name.
 const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
 

@@ -5,13 +5,12 @@ use std::ops::Range;
 use meridian_truetime::Timestamp;
 use redb::WriteTransaction;
 
+use super::RECORDS;
 use super::deleted::DeletedSpans;
 use super::estimate::{Sizes, weight};
-use super::insertion::{Rows, insert_all};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
 use super::rowkey::{append, split};
-use super::scan::bounds;
-use super::{RECORDS, ROWS};
+use super::tables::Tables;
 use crate::compaction::count_removed;
 use crate::error::StorageError;
 use crate::range::KeyRange;
@@ -200,17 +199,17 @@ impl WriteBatch {
     }
 
     pub(super) fn apply(self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
-        let mut rows = transaction.open_table(ROWS)?;
+        let mut tables = Tables::open(transaction)?;
         let (mut records, mut removed) = (None, 0);
         for run in self.changes.chunk_by(|one, next| one.version().and(next.version()).is_some()) {
             match &run[0] {
                 Change::Put(_) => {
                     let versions = run.iter().filter_map(Change::version);
-                    insert_all(&mut rows, versions.map(|it| it.read(&self.buffer)))?;
+                    tables.put(versions.map(|it| it.read(&self.buffer)))?;
                 }
-                Change::ClearRange(range) => removed += retain(&mut rows, range, |_, _, _| false)?,
+                Change::ClearRange(range) => removed += tables.clear(range)?,
                 Change::CollectGarbage { range, horizon } => {
-                    removed += collect_garbage(&mut rows, range, *horizon)?;
+                    removed += tables.collect_garbage(range, *horizon)?;
                 }
                 Change::PutRecord { name, value } => {
                     let records = open_once(&mut records, || transaction.open_table(RECORDS))?;
@@ -236,44 +235,4 @@ fn open_once<T, E>(slot: &mut Option<T>, open: impl FnOnce() -> Result<T, E>) ->
         Some(table) => Ok(table),
         None => Ok(slot.insert(open()?)),
     }
-}
-
-fn collect_garbage(
-    rows: &mut Rows<'_>,
-    range: &KeyRange,
-    horizon: Timestamp,
-) -> Result<u64, redb::Error> {
-    // The key whose newest version at or below the horizon has passed by: the rest is garbage.
-    let mut settled: Option<Vec<u8>> = None;
-    retain(rows, range, move |key, ts, is_tombstone| {
-        if ts > horizon {
-            return true;
-        }
-        if settled.as_deref() == Some(key) {
-            return false;
-        }
-        let buffer = settled.get_or_insert_default();
-        buffer.clear();
-        buffer.extend_from_slice(key);
-        !is_tombstone
-    })
-}
-
-/// Removes the versions of a range that `keep` refuses; it sees them by key, the newest first.
-/// Returns their size.
-fn retain(
-    rows: &mut Rows<'_>,
-    range: &KeyRange,
-    mut keep: impl FnMut(&[u8], Timestamp, bool) -> bool,
-) -> Result<u64, redb::Error> {
-    let mut removed = 0;
-    let (start, end) = bounds(range);
-    let range = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
-    rows.retain_in::<&[u8], _>(range, |position, value| {
-        let (key, ts) = split(position);
-        let is_kept = keep(key, ts, value.is_none());
-        removed += if is_kept { 0 } else { weight(key, value) };
-        is_kept
-    })?;
-    Ok(removed)
 }

@@ -12,7 +12,6 @@ use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::merge::Entries;
-use super::scan::{Direction, bounds};
 use super::{DataSnapshot, split};
 use crate::error::StorageError;
 use crate::range::KeyRange;
@@ -294,14 +293,14 @@ fn read_bucket(
 ) -> Result<(u64, Option<Vec<u8>>), StorageError> {
     let mut last = Vec::new();
     let mut size = 0;
-    let mut entries = Entries::new(snapshot, &bounds(range), Direction::Forward)?;
+    let mut entries = Entries::all(snapshot, range)?;
     let rest = entries.find_map(|position, value| {
         let (key, _) = split(position);
         // All versions of a key are in one bucket.
         if size >= BUCKET && key != last {
             return Some(key.to_vec());
         }
-        size += weight(key, value);
+        size += weight(key, value.row);
         if size >= BUCKET {
             key.clone_into(&mut last);
         }

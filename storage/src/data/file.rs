@@ -11,12 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use meridian_truetime::Timestamp;
 use meridian_truetime::threads::blocking;
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase};
+use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableError};
 
 use super::batch::WriteBatch;
 use super::deleted::{DeletedSpans, Span};
+use super::history::{Fields, HISTORY};
 use super::memtable::{Memtable, Position};
 use super::rowkey::RowKey;
+use super::stored_value::StoredValue;
 use super::{DATA_FILE, RECORDS, ROWS, failed};
 use crate::database::{OpenFile, catching_panics};
 use crate::error::StorageError;
@@ -89,7 +91,8 @@ impl Layers {
 /// The tables of the file after one of its transactions.
 #[derive(Debug)]
 pub(super) struct Stored {
-    pub(super) rows: ReadOnlyTable<RowKey, Option<&'static [u8]>>,
+    pub(super) rows: ReadOnlyTable<RowKey, StoredValue<'static>>,
+    pub(super) history: Option<ReadOnlyTable<RowKey, Fields>>,
     pub(super) records: ReadOnlyTable<&'static [u8], &'static [u8]>,
 }
 
@@ -97,7 +100,11 @@ impl Stored {
     fn open(database: &Database) -> Result<Arc<Self>, redb::Error> {
         let transaction = database.begin_read()?;
         let (rows, records) = (transaction.open_table(ROWS)?, transaction.open_table(RECORDS)?);
-        Ok(Arc::new(Self { rows, records }))
+        let history = match transaction.open_table(HISTORY) {
+            Err(TableError::TableDoesNotExist(_)) => None,
+            history => Some(history?),
+        };
+        Ok(Arc::new(Self { rows, history, records }))
     }
 }
 

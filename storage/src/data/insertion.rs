@@ -6,12 +6,9 @@
 use std::iter::Peekable;
 use std::ops::Bound;
 
-use redb::{CursorError, Table};
+use redb::{CursorError, Table, Value};
 
 use super::rowkey::RowKey;
-
-/// The table of versions, open for writing.
-pub(super) type Rows<'t> = Table<'t, RowKey, Option<&'static [u8]>>;
 
 /// A cursor is worth its cost if it takes this many versions.
 const LONG_RUN: usize = 16;
@@ -19,9 +16,9 @@ const LONG_RUN: usize = 16;
 const SINGLY: usize = 256;
 
 /// Inserts or replaces versions, given by their [positions](super::rowkey), in any order.
-pub(super) fn insert_all<'v, P: AsRef<[u8]>>(
-    rows: &mut Rows<'_>,
-    versions: impl Iterator<Item = (P, Option<&'v [u8]>)>,
+pub(super) fn insert_all<'v, P: AsRef<[u8]>, V: Value + 'static>(
+    rows: &mut Table<'_, RowKey, V>,
+    versions: impl Iterator<Item = (P, V::SelfType<'v>)>,
 ) -> Result<(), redb::Error> {
     let mut versions = versions.peekable();
     let mut singly = LONG_RUN;
@@ -35,15 +32,15 @@ pub(super) fn insert_all<'v, P: AsRef<[u8]>>(
 }
 
 /// Inserts the next versions while they ascend within one gap of the table. Returns their number.
-fn fill_gap<'v, P: AsRef<[u8]>>(
-    rows: &mut Rows<'_>,
-    versions: &mut Peekable<impl Iterator<Item = (P, Option<&'v [u8]>)>>,
+fn fill_gap<'v, P: AsRef<[u8]>, V: Value + 'static>(
+    rows: &mut Table<'_, RowKey, V>,
+    versions: &mut Peekable<impl Iterator<Item = (P, V::SelfType<'v>)>>,
 ) -> Result<usize, redb::Error> {
     let Some((first, _)) = versions.peek() else { return Ok(0) };
     let mut cursor = rows.lower_bound_mut(Bound::Included(first.as_ref()))?;
     let mut count = 0;
     while let Some((position, value)) = versions.peek() {
-        match cursor.insert_before(position.as_ref(), *value) {
+        match cursor.insert_before(position.as_ref(), value) {
             Ok(()) => count += 1,
             Err(CursorError::UnorderedKey) => break,
             Err(error) => return Err(error.into()),

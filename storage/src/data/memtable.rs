@@ -10,10 +10,10 @@ use imbl::OrdMap;
 use meridian_truetime::Timestamp;
 use redb::{Key, WriteTransaction};
 
-use super::insertion::insert_all;
+use super::RECORDS;
 use super::rowkey::{RowKey, encode};
 use super::small_key::SmallKey;
-use super::{RECORDS, ROWS};
+use super::tables::Tables;
 use crate::compaction::count_removed;
 
 /// About how much memory an entry takes beside its key and value.
@@ -101,7 +101,7 @@ impl Memtable {
 
     pub(super) fn write_to(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let versions = self.rows.iter().map(|(position, value)| (&*position.0, value.as_deref()));
-        insert_all(&mut transaction.open_table(ROWS)?, versions)?;
+        Tables::open(transaction)?.put(versions.collect::<Vec<_>>().into_iter())?;
         let mut records = transaction.open_table(RECORDS)?;
         let mut removed = 0;
         for (name, value) in &self.records {

@@ -2,19 +2,22 @@
 
 use std::cmp::Ordering;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use imbl::OrdMap;
 use meridian_truetime::Timestamp;
 use redb::{AccessGuard, Key, Range};
 
-use super::file::Layers;
+use super::file::{Layers, Stored};
+use super::history::{self, Replaced};
 use super::memtable::{Position, Value};
-use super::rowkey::{RowKey, split};
-use super::scan::{Bounds, Direction};
+use super::rowkey::{RowKey, append, encode, split};
+use super::scan::{Bounds, Direction, bounds};
+use super::stored_value::StoredValue;
+use super::tables::link_before;
 use super::{DataSnapshot, failed};
 use crate::error::StorageError;
-
-type StoredValue = Option<&'static [u8]>;
+use crate::range::KeyRange;
 
 #[cfg(test)]
 thread_local! {
@@ -25,25 +28,35 @@ thread_local! {
 /// One version of a row, which must be dropped before its snapshot. redb's owned guards would lift that
 /// rule, but each counts a reference to the transaction, which makes parallel scans slower than one.
 pub(super) enum Entry {
-    Stored(AccessGuard<'static, RowKey>, AccessGuard<'static, StoredValue>),
-    Recent(Position, Value),
+    Stored(AccessGuard<'static, RowKey>, AccessGuard<'static, StoredValue<'static>>),
+    /// From a memtable or from the history.
+    Copied(Position, Value),
 }
 
 impl Entry {
+    fn replaced(key: &[u8], version: &Replaced<'_>) -> Self {
+        Self::Copied(Position::of(key, version.ts), Some(Arc::from(&*version.row)))
+    }
+
     /// The row's key and the timestamp, [encoded](super::rowkey).
     pub(super) fn position(&self) -> &[u8] {
         match self {
             Self::Stored(position, _) => position.value(),
-            Self::Recent(position, _) => &position.0,
+            Self::Copied(position, _) => &position.0,
+        }
+    }
+
+    /// A copied entry counts as linked, because it may hide a linked one at the same position.
+    fn stored_value(&self) -> StoredValue<'_> {
+        match self {
+            Self::Stored(_, value) => value.value(),
+            Self::Copied(_, value) => StoredValue { row: value.as_deref(), is_linked: true },
         }
     }
 
     /// `None` is a tombstone.
     pub(super) fn value(&self) -> Option<&[u8]> {
-        match self {
-            Self::Stored(_, value) => value.value(),
-            Self::Recent(_, value) => value.as_deref(),
-        }
+        self.stored_value().row
     }
 }
 
@@ -55,32 +68,80 @@ pub(super) fn find(
 ) -> Result<Option<Entry>, StorageError> {
     #[cfg(test)]
     STEPS.set(STEPS.get() + 1);
-    let first = Position::of(key, at);
+    let mut position = encode(key, at);
+    let first = Position(position.as_slice().into());
     // Of equal positions, this is the first, and so the newest.
     let recent = layers.memtables().filter_map(|it| it.rows.get_next(&first)).min_by_key(|it| it.0);
-    let mut following = layers.stored.rows.range::<&[u8]>(&*first.0..).map_err(failed)?;
-    let stored = following.next().transpose().map_err(failed)?;
-    let stored = stored.filter(|(position, _)| split(position.value()).0 == key);
+    position.truncate(key.len());
+    append(&mut position, &[], Timestamp::MAX);
+    let stored = match first_stored(&layers.stored, &position).map_err(failed)? {
+        Some(newest) if split(newest.position()).1 > at => {
+            find_past(&layers.stored, &first.0).map_err(failed)?
+        }
+        newest => newest,
+    };
     let recent = recent.filter(|(position, _)| {
         split(&position.0).0 == key
-            && stored.as_ref().is_none_or(|it| RowKey::compare(&position.0, it.0.value()).is_le())
+            && stored.as_ref().is_none_or(|it| RowKey::compare(&position.0, it.position()).is_le())
     });
-    Ok(match recent {
-        Some((position, value)) => Some(Entry::Recent(position.clone(), value.clone())),
-        None => stored.map(|(position, value)| Entry::Stored(position, value)),
-    })
+    Ok(recent.map(|(position, value)| Entry::Copied(position.clone(), value.clone())).or(stored))
 }
 
-/// The versions between two bounds, in one direction.
+/// The first entry of the table of rows from a position on, if it has the same key.
+fn first_stored(stored: &Stored, from: &[u8]) -> Result<Option<Entry>, redb::Error> {
+    let first = stored.rows.range::<&[u8]>(from..)?.next().transpose()?;
+    let first = first.filter(|(position, _)| split(position.value()).0 == split(from).0);
+    Ok(first.map(|(position, value)| Entry::Stored(position, value)))
+}
+
+/// As [`first_stored`], but the version may also be in the history.
+fn find_past(stored: &Stored, from: &[u8]) -> Result<Option<Entry>, redb::Error> {
+    let (key, at) = split(from);
+    if let Some(history) = &stored.history
+        && let Some(link) = link_before(&stored.rows, key, Bound::Excluded(from))?
+        && let Some(version) = history::find(history, key, link, at)?
+    {
+        return Ok(Some(Entry::replaced(key, &version)));
+    }
+    first_stored(stored, from)
+}
+
+/// The versions between two bounds, in one direction. Only [`Entries::all`] includes the history.
 pub(super) struct Entries {
     direction: Direction,
     /// The next entry of the file, if it was read already.
     peeked: Option<Entry>,
-    stored: Range<'static, RowKey, StoredValue>,
+    stored: Range<'static, RowKey, StoredValue<'static>>,
+    chain: Option<Chain>,
     /// The memtables that have entries left, the newest first.
     recent: Vec<Cursor>,
     /// The bound at which the iteration ends.
     last: Bound<Vec<u8>>,
+}
+
+/// Follows the links into the history.
+struct Chain {
+    stored: Arc<Stored>,
+    /// The position of the file's last entry, if that is linked.
+    linked: Option<Position>,
+}
+
+impl Chain {
+    /// Continues below an entry of the table of rows. Returns whether that is linked.
+    fn enter(&mut self, position: &[u8], value: StoredValue<'_>) -> bool {
+        self.linked = value.is_linked.then(|| Position(position.into()));
+        value.is_linked
+    }
+
+    fn next(&mut self) -> Result<Option<Entry>, redb::Error> {
+        let Some((linked, history)) = self.linked.take().zip(self.stored.history.as_ref()) else {
+            return Ok(None);
+        };
+        let (key, link) = split(&linked.0);
+        let Some(version) = history::previous(history, key, link)? else { return Ok(None) };
+        self.linked = version.is_linked.then(|| Position::of(key, version.ts));
+        Ok(Some(Entry::replaced(key, &version)))
+    }
 }
 
 struct Cursor {
@@ -108,7 +169,13 @@ impl Entries {
         };
         let recent: Vec<_> = layers.memtables().filter_map(|table| cursor(&table.rows)).collect();
         let last = if recent.is_empty() { Bound::Unbounded } else { last.map(<[u8]>::to_vec) };
-        Ok(Self { direction, stored, peeked: None, recent, last })
+        Ok(Self { direction, stored, chain: None, peeked: None, recent, last })
+    }
+
+    /// All versions of a range, forward.
+    pub(super) fn all(snapshot: &DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
+        let chain = Chain { stored: Arc::clone(&snapshot.inner.layers.stored), linked: None };
+        Ok(Self { chain: Some(chain), ..Self::new(snapshot, &bounds(range), Direction::Forward)? })
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Entry>, StorageError> {
@@ -135,46 +202,57 @@ impl Entries {
             cursor.next.0 != position
                 || seek(&cursor.rows, rest, direction).map(|next| cursor.next = next).is_some()
         });
-        Ok(Some(Entry::Recent(position, value)))
+        Ok(Some(Entry::Copied(position, value)))
     }
 
     /// Passes the position and value of each following entry to `visit`, until that returns something. It
     /// reads the file's entries in place, because moving them costs as much as finding them.
     pub(super) fn find_map<T>(
         &mut self,
-        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> Option<T>,
+        mut visit: impl FnMut(&[u8], StoredValue<'_>) -> Option<T>,
     ) -> Result<Option<T>, StorageError> {
         loop {
-            if self.direction == Direction::Forward && self.peeked.is_none() {
+            let is_in_chain = self.chain.as_ref().is_some_and(|it| it.linked.is_some());
+            if self.direction == Direction::Forward && self.peeked.is_none() && !is_in_chain {
                 let recent = self.recent.iter().map(|cursor| &cursor.next.0).min();
                 for stored in &mut self.stored {
                     let (position, value) = stored.map_err(failed)?;
-                    let bytes = position.value();
-                    if recent.is_some_and(|recent| RowKey::compare(bytes, &recent.0).is_ge()) {
+                    let (bytes, stored) = (position.value(), value.value());
+                    if self.chain.as_mut().is_some_and(|chain| chain.enter(bytes, stored))
+                        || recent.is_some_and(|recent| RowKey::compare(bytes, &recent.0).is_ge())
+                    {
                         self.peeked = Some(Entry::Stored(position, value));
                         break;
                     }
                     #[cfg(test)]
                     STEPS.set(STEPS.get() + 1);
-                    if let found @ Some(_) = visit(bytes, value.value()) {
+                    if let found @ Some(_) = visit(bytes, stored) {
                         return Ok(found);
                     }
                 }
             }
             let Some(entry) = self.next()? else { return Ok(None) };
-            if let found @ Some(_) = visit(entry.position(), entry.value()) {
+            if let found @ Some(_) = visit(entry.position(), entry.stored_value()) {
                 return Ok(found);
             }
         }
     }
 
     fn next_stored(&mut self) -> Result<Option<Entry>, StorageError> {
+        if let Some(chain) = &mut self.chain
+            && let older @ Some(_) = chain.next().map_err(failed)?
+        {
+            return Ok(older);
+        }
         let next = match self.direction {
             Direction::Forward => self.stored.next(),
             Direction::Backward => self.stored.next_back(),
         };
-        let next = next.transpose().map_err(failed)?;
-        Ok(next.map(|(position, value)| Entry::Stored(position, value)))
+        let Some((position, value)) = next.transpose().map_err(failed)? else { return Ok(None) };
+        if let Some(chain) = &mut self.chain {
+            chain.enter(position.value(), value.value());
+        }
+        Ok(Some(Entry::Stored(position, value)))
     }
 }
 

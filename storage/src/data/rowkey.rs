@@ -39,7 +39,7 @@ fn parts(bytes: &[u8]) -> (&[u8], &[u8]) {
 
 /// The order of slices. Keys are so short that this is faster than a call of `memcmp`.
 #[inline]
-fn compare_bytes(mut a: &[u8], mut b: &[u8]) -> Ordering {
+pub(super) fn compare_bytes(mut a: &[u8], mut b: &[u8]) -> Ordering {
     while let (Some((x, a_rest)), Some((y, b_rest))) =
         (a.split_first_chunk(), b.split_first_chunk())
     {

@@ -68,8 +68,10 @@ enum Pause {
     Enough,
     /// The key's newest version is a tombstone with this timestamp.
     Deleted(Timestamp),
-    /// It continues at this position.
-    Seek(Bound<Vec<u8>>),
+    /// The key has newer versions, and the one to read is in the history or many steps away.
+    LookUp,
+    /// The key has many older versions, which it passes with a seek.
+    Seek,
 }
 
 /// What a backward scan finds under a key.
@@ -145,33 +147,43 @@ impl Scan {
             let mut skipped = 0;
             let pause = entries.find_map(|position, value| {
                 let (key, ts) = split(position);
-                let is_older = *decided && key == last.as_slice();
-                if is_older || ts > *at {
-                    has_newer |= !is_older;
-                    skipped += 1;
-                    // Behind the oldest version that the key can have, or to the one looked for.
-                    return (skipped == PATIENCE).then(|| match is_older {
-                        true => Pause::Seek(Bound::Excluded(encode(key, Timestamp::MIN))),
-                        false => Pause::Seek(Bound::Included(encode(key, *at))),
-                    });
+                skipped += 1;
+                if *decided && key == last.as_slice() {
+                    return (skipped >= PATIENCE).then_some(Pause::Seek);
+                }
+                if ts > *at && !value.is_linked && skipped < PATIENCE {
+                    has_newer = true;
+                    return None;
                 }
                 (*decided, skipped) = (true, 0);
                 key.clone_into(last);
                 let is_hidden = std::mem::take(&mut has_newer) || ts >= snapshot.inner.overlay_from;
-                if value.is_none() && !is_hidden {
+                if ts > *at {
+                    return Some(Pause::LookUp);
+                }
+                if value.row.is_none() && !is_hidden {
                     return Some(Pause::Deleted(ts));
                 }
                 if run.has_begun() {
                     snapshot.record_deleted(run.end(None));
                 }
-                (!visit(key, ts, value?)).then_some(Pause::Enough)
+                (!visit(key, ts, value.row?)).then_some(Pause::Enough)
             })?;
             match pause {
                 None => return Ok(true),
                 Some(Pause::Enough) => return Ok(false),
                 Some(Pause::Deleted(ts)) => self.pass_deleted(ts)?,
-                Some(Pause::Seek(start)) => {
-                    self.bounds.0 = start;
+                Some(Pause::LookUp) => {
+                    self.snapshot.record_deleted(self.run.end(None));
+                    if let Some(entry) = self.snapshot.find(&self.key, self.at)?
+                        && let Some(value) = entry.value()
+                        && !visit(&self.key, split(entry.position()).1, value)
+                    {
+                        return Ok(false);
+                    }
+                }
+                Some(Pause::Seek) => {
+                    self.bounds.0 = Bound::Excluded(encode(&self.key, Timestamp::MIN));
                     self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
                 }
             }
@@ -226,27 +238,22 @@ impl Scan {
         };
         let Some(first) = &next else { return Ok(None) };
         split(first.position()).0.clone_into(&mut self.key);
-        let (mut newest, mut has_newer, mut steps) = (None, false, 0);
+        let (mut newest, mut steps) = (None, 0);
         while let Some(entry) = next {
             let (key, ts) = split(entry.position());
             if key != self.key {
                 self.ahead = Some(entry);
                 break;
             }
-            if ts > self.at {
-                has_newer = true;
-                self.pass_key()?;
-                break;
-            }
             steps += 1;
-            if steps == PATIENCE {
+            if ts > self.at || steps == PATIENCE {
                 self.pass_key()?;
                 return self.look_up().map(Some);
             }
             newest = Some((ts, entry));
             next = self.entries.next()?;
         }
-        Ok(Some(newest.map_or(Found::Hidden, |(ts, entry)| Found::of(ts, entry, has_newer))))
+        Ok(Some(newest.map_or(Found::Hidden, |(ts, entry)| Found::of(ts, entry, false))))
     }
 
     /// Finds the current key's version with a seek.
@@ -299,11 +306,22 @@ pub(super) fn changed_between(
     let mut skipped = 0;
     while let Some(entry) = found.next()? {
         let (key, ts) = split(entry.position());
-        // A key's entries begin with its newest.
-        if ts >= before {
+        if last.as_deref() == Some(key) {
+            skipped += 1;
+            if skipped == PATIENCE {
+                bounds.0 = Bound::Excluded(encode(key, Timestamp::MIN));
+                found = Entries::new(snapshot, &bounds, Direction::Forward)?;
+            }
             continue;
         }
-        if ts > since {
+        key.clone_into(last.get_or_insert_default());
+        skipped = 0;
+        // A key's entries begin with its newest.
+        let newest_before = match ts < before {
+            true => Some(ts),
+            false => snapshot.find(key, before.prev())?.map(|it| split(it.position()).1),
+        };
+        if newest_before.is_some_and(|ts| since < ts && ts < before) {
             return Ok(true);
         }
         if entry.value().is_none()
@@ -311,19 +329,6 @@ pub(super) fn changed_between(
             && span.since <= since
         {
             bounds.0 = Bound::Included(encode(&span.end, Timestamp::MAX));
-            found = Entries::new(snapshot, &bounds, Direction::Forward)?;
-            continue;
-        }
-        if last.as_deref() != Some(key) {
-            let buffer = last.get_or_insert_default();
-            buffer.clear();
-            buffer.extend_from_slice(key);
-            skipped = 0;
-            continue;
-        }
-        skipped += 1;
-        if skipped == PATIENCE {
-            bounds.0 = Bound::Excluded(encode(key, Timestamp::MIN));
             found = Entries::new(snapshot, &bounds, Direction::Forward)?;
         }
     }
@@ -337,7 +342,7 @@ pub struct Versions {
 
 impl Versions {
     pub(super) fn new(snapshot: &DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
-        Ok(Self { entries: Some(Entries::new(snapshot, &bounds(range), Direction::Forward)?) })
+        Ok(Self { entries: Some(Entries::all(snapshot, range)?) })
     }
 }
 

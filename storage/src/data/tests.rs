@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use meridian_truetime::{CostModel, Env, EnvironmentExt, World};
 use proptest::prelude::*;
+use redb::ReadableTableMetadata;
 
 use super::*;
 use crate::disk::{DiskFaults, SimulatedDisk};
@@ -45,9 +46,12 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(vec![0_u8, 1, 0xff]), 0..3)
 }
 
+/// About three of these make a period of the history.
+const TICK: u64 = 3_000_000_000;
+
 fn time() -> impl Strategy<Value = Timestamp> {
     prop_oneof![
-        30 => (0..30_u64).prop_map(at),
+        30 => (0..30_u64).prop_map(|tick| at(tick * TICK)),
         1 => Just(Timestamp::MIN),
         1 => Just(Timestamp::MAX),
     ]
@@ -62,7 +66,12 @@ fn range() -> impl Strategy<Value = KeyRange> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let value = prop::option::weighted(0.8, prop::collection::vec(any::<u8>(), 0..4));
+    let value = prop_oneof![
+        12 => prop::collection::vec(any::<u8>(), 0..4),
+        // Too large to move to the history.
+        1 => any::<u8>().prop_map(|byte| vec![byte; 5_000]),
+    ];
+    let value = prop::option::weighted(0.8, value);
     prop_oneof![
         40 => (key(), time(), value).prop_map(|(key, ts, value)| Step::Put(key, ts, value)),
         1 => range().prop_map(Step::Clear),
@@ -134,7 +143,8 @@ fn check(snapshot: &DataSnapshot, model: &Model, key: &[u8], range: &KeyRange, a
     let expected = all_versions(model, range);
     let found: Result<Vec<_>, _> = snapshot.versions(range).expect("readable").collect();
     assert_eq!(found.expect("readable"), expected);
-    for before in [Timestamp::from_nanos(at.as_nanos().saturating_add(3)), Timestamp::MAX] {
+    let soon = Timestamp::from_nanos(at.as_nanos().saturating_add(3 * TICK));
+    for before in [Timestamp::MIN, at, soon, Timestamp::MAX] {
         let changed = expected.iter().any(|(_, ts, _)| *ts > at && *ts < before);
         assert_eq!(snapshot.changed_between(range, at, before).expect("readable"), changed);
     }
@@ -166,6 +176,45 @@ proptest! {
                 for (key, range, at) in &probes {
                     check(snapshot, model, key, range, *at);
                 }
+            }
+        });
+    }
+
+    /// Most versions arrive in order, as commits do, and so move to the history.
+    #[test]
+    fn reads_follow_the_history(
+        steps in prop::collection::vec((step(), prop::bool::weighted(0.95), 0..8_u8), 1..240),
+        probes in prop::collection::vec((key(), range(), time()), 8),
+    ) {
+        in_virtual_time(|env, disk| async move {
+            let (store, mut model, mut batch) = (open(&env, &disk), Model::new(), WriteBatch::new());
+            for (number, (mut step, is_in_order, then)) in (0_u64..).zip(steps) {
+                if let Step::Put(key, ts, _) = &mut step {
+                    key.truncate(1);
+                    let now = at(number * TICK / 8);
+                    *ts = if is_in_order { now } else { now.min(*ts) };
+                }
+                add(&mut batch, &step);
+                apply(&mut model, &step);
+                if then > 1 {
+                    continue;
+                }
+                store.commit(std::mem::take(&mut batch)).expect("no fault");
+                if then == 0 {
+                    flush(&store).await.expect("no fault");
+                }
+                let snapshot = store.snapshot().expect("readable");
+                for (key, range, at) in &probes {
+                    check(&snapshot, &model, &key[..key.len().min(1)], range, *at);
+                }
+                let all = all_versions(&model, &KeyRange::all());
+                let size = all.iter().map(|(key, _, row)| estimate::weight(key, row.as_deref()));
+                let measured = Sizes::new().estimate(&snapshot, &mut [KeyRange::all()].iter());
+                assert_eq!(measured.expect("readable"), [size.sum::<u64>()]);
+                // Nothing is left in the history that no link leads to.
+                let stored = &snapshot.inner.layers.stored;
+                let moved = stored.history.as_ref().map_or(0, |it| it.len().unwrap());
+                assert!(stored.rows.len().unwrap() + moved <= all.len() as u64);
             }
         });
     }
@@ -275,6 +324,66 @@ fn a_flush_outlives_a_crash_and_a_commit_alone_does_not() {
         let snapshot = open(&env, &disk).snapshot().expect("readable");
         assert!(snapshot.get(b"a", at(2)).expect("readable").is_some());
         assert!(snapshot.get(b"b", at(2)).expect("readable").is_none());
+    });
+}
+
+#[test]
+fn updates_do_not_spread_the_current_rows_over_more_pages() {
+    in_virtual_time(|env, disk| async move {
+        let store = open(&env, &disk);
+        let mut pages = Vec::new();
+        for round in 0..30_u8 {
+            let mut batch = WriteBatch::new();
+            for row in (0..900_u32).filter(|row| round == 0 || row % 3 == u32::from(round % 3)) {
+                batch.put(row.to_be_bytes(), at(u64::from(round) * TICK), Some(vec![round; 300]));
+            }
+            store.commit(batch).expect("no fault");
+            flush(&store).await.expect("no fault");
+            pages.push(store.shared.file.layers().0.stored.rows.stats().unwrap().leaf_pages());
+        }
+        assert!(pages[29] <= pages[0] + pages[0] / 10, "{pages:?}");
+    });
+}
+
+#[test]
+fn a_read_of_the_past_of_a_hot_row_takes_few_seeks() {
+    in_virtual_time(|env, disk| async move {
+        let (store, mut batch) = (open(&env, &disk), WriteBatch::new());
+        // Five minutes.
+        for version in 0..3_000_u64 {
+            batch.put(*b"hot", at(version * TICK / 30), Some(version.to_be_bytes().to_vec()));
+        }
+        store.commit(batch).expect("no fault");
+        flush(&store).await.expect("no fault");
+        for (version, seeks) in [(2_999_u64, 0), (2_990, 1), (7, 2)] {
+            merge::STEPS.set(0);
+            let found = store.snapshot().unwrap().get(b"hot", at(version * TICK / 30)).unwrap();
+            assert_eq!(found.unwrap().value.unwrap(), version.to_be_bytes());
+            assert_eq!(merge::STEPS.get(), 1 + seeks);
+        }
+    });
+}
+
+/// The first batch is larger than what waits in memory for the history.
+#[test]
+fn a_replica_snapshot_may_divide_the_versions_of_a_key_between_batches() {
+    in_virtual_time(|env, disk| async move {
+        let (store, mut model) = (open(&env, &disk), Model::new());
+        let newest_first = (0..4_u8).flat_map(|key| (0..1_500).rev().map(move |ts| (key, ts)));
+        let mut batches = vec![WriteBatch::new(); 3];
+        for (number, (key, ts)) in newest_first.enumerate() {
+            let step = Step::Put(vec![key], at(ts * TICK), Some(ts.to_be_bytes().repeat(400)));
+            add(&mut batches[usize::from(number >= 4_800) + usize::from(number >= 5_000)], &step);
+            apply(&mut model, &step);
+        }
+        store.replace(WriteBatch::new(), &mut batches.into_iter()).expect("no fault");
+        flush(&store).await.expect("no fault");
+        drop(store);
+        env.sleep(std::time::Duration::from_millis(1)).await;
+        let snapshot = open(&env, &disk).snapshot().expect("readable");
+        for (key, ts) in [(0, 5), (2, 1_499), (3, 1_100), (3, 1_300)] {
+            check(&snapshot, &model, &[key], &KeyRange::all(), at(ts * TICK));
+        }
     });
 }
 
