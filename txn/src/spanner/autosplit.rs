@@ -25,7 +25,7 @@ use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::gateway::sizes::{SLICE_PAUSE, measure};
 use crate::tablets::autosplit::load::{Balance, Rate};
-use crate::tablets::autosplit::middle::{Middle, directory_of};
+use crate::tablets::autosplit::middle::{Middle, directory_of, is_one_directory};
 use crate::tablets::autosplit::{Decision, Policy, SplitOptions, TabletStats};
 use crate::tablets::map::{SYSTEM_TABLET, table_of};
 use crate::tablets::placement::same_nodes;
@@ -169,14 +169,18 @@ async fn split_by_size(
 ) -> Result<()> {
     let descriptor = stable_descriptor(tablet)?;
     let size = stats.size.unwrap_or_default();
-    let middle = find_middle(node, &descriptor, size).await?;
-    let counted = middle.total();
     let id = tablet.id();
+    let (counted, key) = if is_one_directory(&node.storage.data.snapshot()?, &descriptor)? {
+        (size, None)
+    } else {
+        let middle = find_middle(node, &descriptor, size).await?;
+        (middle.total(), middle.key())
+    };
     if !policy.is_large(counted) {
         policy.smaller(size, counted);
         return Ok(());
     }
-    let Some(key) = middle.key() else {
+    let Some(key) = key else {
         if policy.one_directory(size) {
             tracing::warn!(tablet = %id, bytes = counted, "cannot split a single directory");
         }

@@ -110,6 +110,23 @@ fn a_status_report_leaves_most_of_a_large_replica_to_be_measured_in_the_backgrou
 }
 
 #[test]
+fn a_tablet_with_one_directory_is_not_scanned_for_a_split_key() {
+    let rows_read = |split_size| {
+        run_setup(with(SplitOptions { split_size, ..off() }), |cluster| async move {
+            cluster.create_tablet(1).await;
+            let node = cluster.node(1);
+            for _ in 0..40 {
+                put(&node, 1, 0).await.expect("written");
+            }
+            sleep(&node, 5).await;
+            assert!(led(&cluster)[0].size_bytes > 500);
+            cluster.world.worked().rows_read
+        })
+    };
+    assert_eq!(rows_read(Some(500)), rows_read(None));
+}
+
+#[test]
 #[ignore = "long: .ci/full runs it"]
 fn a_directory_larger_than_the_threshold_stays_whole() {
     let splits = SplitOptions { split_size: Some(1_000), ..off() };

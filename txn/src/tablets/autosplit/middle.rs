@@ -3,7 +3,7 @@
 //! The key must be a boundary between *directories*. A directory is a row of a top-level (root)
 //! table together with the rows that are interleaved in it.
 
-use meridian_storage::KeyReader;
+use meridian_storage::{DataSnapshot, KeyRange, KeyReader, StorageError};
 
 use meridian_replication::TabletDescriptor;
 
@@ -19,6 +19,23 @@ pub(crate) fn directory_of<'a>(key: &'a [u8], descriptor: &TabletDescriptor) -> 
         reader.value(kind, order).ok()?;
     }
     Some(reader.consumed())
+}
+
+/// Whether a tablet has rows of exactly one directory. It reads at most three keys.
+pub(crate) fn is_one_directory(
+    rows: &DataSnapshot,
+    descriptor: &TabletDescriptor,
+) -> Result<bool, StorageError> {
+    let first = rows.first_key(&descriptor.range)?;
+    let Some(directory) = first.as_ref().and_then(|key| directory_of(key, descriptor)) else {
+        return Ok(false);
+    };
+    for rest in descriptor.range.without(&KeyRange::prefix(directory)) {
+        if rows.first_key(&rest)?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Finds the directory boundary that halves a tablet's size, in one pass over its rows.

@@ -19,7 +19,7 @@
 //!
 //! * **By size**, the key is the boundary nearest to half of the bytes, including old versions.
 //!   Finding it scans the tablet ([`middle`]), which also corrects the size estimate. A tablet with
-//!   a single directory is skipped until it has doubled.
+//!   a single directory is not scanned, and is skipped until it has doubled.
 //! * **By load**, the key comes from a sample of requests ([`load`]). It must leave at least a
 //!   quarter of them on either side; a request that spans the key counts for neither. Without such
 //!   a key, the tablet is skipped for thirty *windows*. A window is the period over which requests
