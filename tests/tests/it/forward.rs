@@ -81,6 +81,15 @@ async fn take(
     }
 }
 
+/// Splits `t` at the key 5, and moves the leader of the second tablet to us-west.
+async fn split_between_leaders(cluster: &Cluster) {
+    let mut near = session(cluster, LEADER);
+    ok(&mut near, "SELECT meridian.split('t', 5)").await;
+    let second = "SELECT max(tablet) FROM meridian.tablets WHERE table_name = 'public.t'";
+    let second = value(&mut near, second).await;
+    ok(&mut near, &format!("SELECT meridian.transfer_leader({second}, {WEST})")).await;
+}
+
 #[test]
 fn a_write_to_one_tablet_takes_one_trip_and_one_round_of_its_log() {
     run(|cluster, env| async move {
@@ -113,11 +122,8 @@ fn a_write_to_one_tablet_takes_one_trip_and_one_round_of_its_log() {
 #[test]
 fn of_a_divided_table_each_tablet_is_one_trip_away_wherever_it_is_led() {
     run(|cluster, env| async move {
-        let (mut client, mut near) = (session(&cluster, GATEWAY), session(&cluster, LEADER));
-        ok(&mut near, "SELECT meridian.split('t', 5)").await;
-        let second = "SELECT max(tablet) FROM meridian.tablets WHERE table_name = 'public.t'";
-        let second = value(&mut near, second).await;
-        ok(&mut near, &format!("SELECT meridian.transfer_leader({second}, {WEST})")).await;
+        let mut client = session(&cluster, GATEWAY);
+        split_between_leaders(&cluster).await;
         // Whoever led it until now says so, and the gateway finds out who does.
         let (low, high) = ("UPDATE t SET n = 1 WHERE id < 5", "UPDATE t SET n = 1 WHERE id >= 5");
         assert_eq!(ok(&mut client, high).await.tag, "UPDATE 5");
@@ -269,6 +275,44 @@ fn a_call_runs_at_the_leader_of_its_rows() {
             assert_eq!(notices, [format!("adding {amount}")]);
         }
         assert_eq!(value(&mut client, "SELECT sum(n) FROM t").await, "32");
+    });
+}
+
+#[test]
+fn a_call_whose_keys_use_a_loop_variable_runs_at_the_leader_of_the_first_round() {
+    run(|cluster, env| async move {
+        let mut client = session(&cluster, GATEWAY);
+        split_between_leaders(&cluster).await;
+        // The gateway and the new leader learn who leads the tablets.
+        for node in [GATEWAY, WEST] {
+            ok(&mut session(&cluster, node), "UPDATE t SET n = 0").await;
+        }
+        let (low, high) = (TRIP * 2, WEST_TO_EUROPE + WEST_TO_EAST);
+        let update = |key| format!("UPDATE t SET n = n + 1 WHERE id = {key};");
+        let each = |range| {
+            let body = format!("EXIT WHEN done = 4; done := done + 1; {}", update("i"));
+            format!("FOR i IN {range} LOOP {body} END LOOP;")
+        };
+        for (body, duration) in [
+            (each("1..9"), low),
+            (each("k..9"), low),
+            (each("k + 4..9"), high),
+            (each("REVERSE k + 7..1"), high),
+            (format!("FOR j IN 5..5 LOOP {} END LOOP;", each("j..9")), high),
+            // Statements whose keys follow from the arguments take precedence.
+            (each("9..k") + &["k", "k + 1", "k + 2", "k + 3"].map(update).concat(), low),
+        ] {
+            let create = format!(
+                "CREATE OR REPLACE PROCEDURE bump_four(k bigint) LANGUAGE plpgsql AS $$
+                 DECLARE done int := 0; BEGIN {body} END $$"
+            );
+            ok(&mut client, &create).await;
+            ok(&mut client, "CALL bump_four(1)").await;
+            take(&mut client, &env, [("CALL bump_four(1)", "CALL", duration)]).await;
+        }
+        let counts = "SELECT string_agg(n::text, '' ORDER BY id) FROM t";
+        assert_eq!(value(&mut client, counts).await, "666666660");
+        assert_eq!(fails(&mut client, "CALL bump_four(NULL)").await.sqlstate, "22004");
     });
 }
 

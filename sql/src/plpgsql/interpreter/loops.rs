@@ -114,6 +114,11 @@ impl<'r> Run<'r> {
         Ok(Remaining::Rows(targets, rows))
     }
 
+    /// Sets the variable of a loop over integers.
+    pub(in crate::plpgsql) fn set_counter(&mut self, variable: usize, value: i64) {
+        self.values[variable] = Value::One(i32::try_from(value).ok().into());
+    }
+
     /// Sets the variables for the next round, and returns whether there is one.
     async fn advance(
         &mut self,
@@ -127,7 +132,7 @@ impl<'r> Run<'r> {
                 return Ok(false);
             }
             Remaining::Integers { variable, next, step, .. } => {
-                self.values[*variable] = Value::One(i32::try_from(*next).ok().into());
+                self.set_counter(*variable, *next);
                 *next += *step;
             }
             Remaining::Rows(targets, rows) => {
