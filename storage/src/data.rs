@@ -87,6 +87,10 @@ const ROWS: TableDefinition<RowKey, StoredValue<'static>> = TableDefinition::new
 /// Records by name.
 const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
 
+/// The most bytes that are written through between two flushes. A bulk load must wait for each
+/// flush, because redb has one writer.
+const FLUSH_BYTES: usize = 256 << 20;
+
 /// A version of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
@@ -146,7 +150,7 @@ impl DataStore {
     ) -> Result<Self, StorageError> {
         let spools = SpoolSpace::open(Arc::clone(&disk))?;
         let scratch = ScratchSpace::open(disk)?;
-        let file = Arc::new(DataFile::new(file)?);
+        let file = Arc::new(DataFile::new(file, FLUSH_BYTES)?);
         let writer = Writer::start(env, "data writer", FlushSink(Arc::clone(&file)))?;
         Ok(Self {
             shared: Arc::new(Shared {

@@ -31,9 +31,9 @@ const LARGE_BATCH: usize = 256 << 10;
 const FLUSH_MEMTABLE: usize = 8 << 20;
 /// If flushes fall so far behind, commits are written through, and thus wait for them.
 const MAX_MEMTABLE: usize = 32 << 20;
-/// A flush is requested after so many bytes or batches were written through. Until then redb cannot
-/// reuse the pages that they have freed, and looks through all of those at each commit.
-const FLUSH_WRITTEN: (usize, usize) = (32 << 20, 400);
+/// A flush is requested after so many batches were written through. Until then redb cannot reuse the
+/// pages that they have freed, and looks through all of those at each commit.
+const FLUSH_BATCHES: usize = 400;
 
 type Batches<'b> = &'b mut dyn Iterator<Item = WriteBatch>;
 
@@ -123,6 +123,8 @@ pub(super) struct DataFile {
     pub(super) pages: PagedFile,
     /// Locked by whoever writes to the file.
     volatile: Mutex<Volatile>,
+    /// A flush is also requested after so many bytes were written through.
+    flush_bytes: usize,
     stopped: OnceLock<StorageError>,
 }
 
@@ -131,12 +133,15 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl DataFile {
-    pub(super) fn new(OpenFile { database, pages }: OpenFile) -> Result<Self, StorageError> {
+    pub(super) fn new(
+        OpenFile { database, pages }: OpenFile,
+        flush_bytes: usize,
+    ) -> Result<Self, StorageError> {
         let stored = catching_panics(DATA_FILE, || Stored::open(&database).map_err(failed));
         let stored = stored.map_err(|error| pages.health().failure().unwrap_or(error))?;
         let (overlay, active, frozen, deleted, volatile, stopped) = Default::default();
         let layers = Arc::new(Mutex::new(Layers { overlay, active, frozen, stored, deleted }));
-        Ok(Self { layers, database, pages, volatile, stopped })
+        Ok(Self { layers, database, pages, volatile, flush_bytes, stopped })
     }
 
     pub(super) fn check(&self) -> Result<(), StorageError> {
@@ -198,7 +203,7 @@ impl DataFile {
             self.write(&frozen, Some(&mut batches))?;
             volatile.bytes += frozen.bytes();
             volatile.batches += 1;
-            Ok(volatile.bytes >= FLUSH_WRITTEN.0 || volatile.batches >= FLUSH_WRITTEN.1)
+            Ok(volatile.bytes >= self.flush_bytes || volatile.batches >= FLUSH_BATCHES)
         })
     }
 

@@ -20,6 +20,8 @@ use crate::pages::PagedFile;
 const MAX_FILES: usize = 16;
 /// The page cache of each, in bytes.
 const CACHE: usize = 8 << 20;
+/// The most bytes between two flushes, which let redb reuse pages. They cost no sync.
+const FLUSH_BYTES: usize = 32 << 20;
 
 fn name(slot: usize) -> String {
     format!("scratch.{slot}")
@@ -98,7 +100,7 @@ impl ScratchSpace {
         create_tables(&file.database, WriteBatch::new())
             .map_err(|error| StorageError::engine(&name(slot.number), error))?;
         let sizes = Arc::new(Sizes::new());
-        Ok(Some(Scratch { file: DataFile::new(file)?, sizes, _slot: slot }))
+        Ok(Some(Scratch { file: DataFile::new(file, FLUSH_BYTES)?, sizes, _slot: slot }))
     }
 
     /// Closes all files and gives up the disk, as a crash would.

@@ -388,6 +388,22 @@ fn a_replica_snapshot_may_divide_the_versions_of_a_key_between_batches() {
 }
 
 #[test]
+fn a_load_of_40_mib_needs_no_flush_but_400_batches_do() {
+    in_virtual_time(|env, disk| async move {
+        let store = open(&env, &disk);
+        for number in 1..=400_u16 {
+            let mut batch = WriteBatch::new();
+            match number {
+                ..=40 => batch.put(number.to_be_bytes(), at(1), Some(vec![0; 1 << 20])),
+                _ => batch.clear_range(KeyRange::point(*b"absent")),
+            }
+            let is_due = store.shared.file.commit(batch).expect("no fault");
+            assert_eq!(is_due, number == 400, "batch {number}");
+        }
+    });
+}
+
+#[test]
 fn a_flush_of_nothing_is_free() {
     in_virtual_time(|env, disk| async move {
         let store = open(&env, &disk);
