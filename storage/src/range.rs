@@ -43,6 +43,18 @@ impl KeyRange {
         Self { start, end }
     }
 
+    /// The smallest range that contains these keys, if there are any.
+    #[must_use]
+    pub fn around<'k>(keys: impl IntoIterator<Item = &'k [u8]>) -> Option<Self> {
+        let mut keys = keys.into_iter();
+        let first = keys.next()?;
+        // Ascending keys take one comparison each.
+        let (least, greatest) = keys.fold((first, first), |(least, greatest), key| {
+            if key > greatest { (least, key) } else { (least.min(key), greatest) }
+        });
+        Some(Self::new(least, Self::point(greatest).end))
+    }
+
     /// One key.
     #[must_use]
     pub fn point(key: impl Into<Vec<u8>>) -> Self {
@@ -170,6 +182,17 @@ mod tests {
         ) {
             let holders = a.without(&b).iter().filter(|part| part.contains(&key)).count();
             prop_assert_eq!(holders, usize::from(a.contains(&key) && !b.contains(&key)));
+        }
+
+        #[test]
+        fn the_range_around_keys_runs_from_the_least_to_the_greatest(
+            keys in prop::collection::vec(key(), 0..6)
+        ) {
+            let ends = keys.iter().min().zip(keys.iter().max());
+            let expected = ends.map(|(least, greatest)| {
+                KeyRange::new(least.clone(), KeyRange::point(greatest.clone()).end)
+            });
+            prop_assert_eq!(KeyRange::around(keys.iter().map(Vec::as_slice)), expected);
         }
 
         #[test]

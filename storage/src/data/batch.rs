@@ -133,8 +133,7 @@ impl WriteBatch {
 
     /// The smallest range that contains all keys that it writes.
     pub(super) fn written_range(&self) -> Option<KeyRange> {
-        let keys = || self.versions().map(|(key, _)| key);
-        Some(KeyRange::new(keys().min()?, KeyRange::point(keys().max()?).end))
+        KeyRange::around(self.versions().map(|(key, _)| key))
     }
 
     /// Adds its versions to the sizes of ranges. Returns the ranges from which it removes versions.

@@ -1,5 +1,7 @@
 //! A version's value in the table of rows.
 
+use smallvec::SmallVec;
+
 /// The encoding is a tag and the row's bytes. It extends that of redb's `Option<&[u8]>`, which formats
 /// 7 and 8 have, by the tag [`LINKED`].
 #[derive(Clone, Copy, Debug)]
@@ -14,9 +16,12 @@ const TOMBSTONE: u8 = 0;
 const ROW: u8 = 1;
 const LINKED: u8 = 2;
 
+/// An encoded value. A short one needs no allocation.
+type Encoded = SmallVec<[u8; 96]>;
+
 impl redb::Value for StoredValue<'static> {
     type SelfType<'a> = StoredValue<'a>;
-    type AsBytes<'a> = Vec<u8>;
+    type AsBytes<'a> = Encoded;
 
     fn fixed_width() -> Option<usize> {
         None
@@ -35,14 +40,18 @@ impl redb::Value for StoredValue<'static> {
         }
     }
 
-    fn as_bytes<'a, 'b: 'a>(value: &'a StoredValue<'b>) -> Vec<u8>
+    fn as_bytes<'a, 'b: 'a>(value: &'a StoredValue<'b>) -> Encoded
     where
         Self: 'b,
     {
-        match value.row {
-            None => vec![TOMBSTONE],
-            Some(row) => [&[if value.is_linked { LINKED } else { ROW }], row].concat(),
-        }
+        let (tag, row) = match value.row {
+            None => (TOMBSTONE, [].as_slice()),
+            Some(row) => (if value.is_linked { LINKED } else { ROW }, row),
+        };
+        let mut encoded = Encoded::with_capacity(1 + row.len());
+        encoded.push(tag);
+        encoded.extend_from_slice(row);
+        encoded
     }
 
     fn type_name() -> redb::TypeName {

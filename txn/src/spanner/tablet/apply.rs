@@ -55,7 +55,14 @@ pub(crate) fn validate(
     if state.retired {
         return Ok(Err(TxnError::NoSuchTablet { tablet: state.descriptor.id }));
     }
-    let covered = mutations.iter().all(|m| range.contains(m.as_mutation().key()))
+    let written = mutations.iter().map(|it| it.as_mutation().key());
+    // Many writes, as those of a bulk load, are checked together by their range.
+    let span = (mutations.len() > FEW).then(|| KeyRange::around(written.clone())).flatten();
+    let covers_writes = match &span {
+        Some(span) => range.contains_range(span),
+        None => written.into_iter().all(|key| range.contains(key)),
+    };
+    let covered = covers_writes
         && reads.keys.iter().all(|(key, _)| range.contains(key))
         && reads.ranges.iter().all(|read| range.contains_range(read));
     if !covered {
@@ -91,7 +98,10 @@ pub(crate) fn validate(
             return Ok(Err(TxnError::Conflict));
         }
     }
-    if mutations.len() > FEW && are_all_new(mutations, view)? {
+    // If no key in their range has a version, no insert is a duplicate.
+    if let Some(span) = &span
+        && view.first_key(span)?.is_none()
+    {
         return Ok(Ok(at));
     }
     for mutation in mutations {
@@ -102,14 +112,6 @@ pub(crate) fn validate(
         }
     }
     Ok(Ok(at))
-}
-
-/// Whether `view` has no version of any key from the smallest to the largest key of `mutations`.
-/// This is typical of a bulk load.
-fn are_all_new(mutations: &[impl AsMutation], view: &DataSnapshot) -> Result<bool, StorageError> {
-    let keys = || mutations.iter().map(|it| it.as_mutation().key());
-    let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(true) };
-    Ok(view.first_key(&KeyRange::new(first, KeyRange::point(last).end))?.is_none())
 }
 
 /// The context in which a replica applies one log entry.
