@@ -112,13 +112,21 @@ impl Evaluator<'_> {
                     .ask(Request::Reserve { sequence: Arc::clone(sequence), count: rows as u64 })
                     .await?;
             },
-            Operand::RowId if scope.deterministic => return Err(not_deterministic()),
-            Operand::RowId => {
-                let now = u64::try_from(self.inputs.now).unwrap_or_default();
-                return Ok(scope.resources.row_ids.take(now, 1).next().into());
-            }
+            Operand::RowId => return Ok(self.row_ids(1)?.next().into()),
         };
         self.with_object_name(given, column.pg_type)?.assign(column, &scope.format)
+    }
+
+    /// The hidden keys of so many new rows of a table without a primary key.
+    pub(crate) fn row_ids(
+        &self,
+        rows: usize,
+    ) -> Result<impl Iterator<Item = i64> + use<>, SqlError> {
+        if self.scope.deterministic {
+            return Err(not_deterministic());
+        }
+        let now = u64::try_from(self.inputs.now).unwrap_or_default();
+        Ok(self.scope.resources.row_ids.take(now, rows as u64))
     }
 
     /// See [`object_names::for_assignment`].

@@ -31,7 +31,7 @@ pub(crate) enum Field {
 }
 
 /// A row as it came.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
     /// Where it ended, from 1.
     pub(crate) line: u64,

@@ -14,6 +14,9 @@ use super::{Field, Record, chosen};
 /// The longest row, in bytes.
 pub(super) const MAX_ROW: usize = 64 << 20;
 
+/// The buffers of a longer row are not reused, so that they do not stay allocated.
+const MAX_REUSED_ROW: usize = 512;
+
 /// How lines end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Eol {
@@ -52,6 +55,8 @@ pub(crate) struct Reader {
     /// The columns' names are yet to come.
     has_header: bool,
     ended: bool,
+    /// Records whose buffers the next rows take over.
+    spare: Vec<Record>,
 }
 
 pub(super) fn malformed(message: impl Into<String>) -> SqlError {
@@ -78,6 +83,7 @@ impl Reader {
             eol: None,
             line: 0,
             ended: false,
+            spare: Vec::new(),
         }
     }
 
@@ -96,6 +102,13 @@ impl Reader {
         self.input.extend_from_slice(more);
     }
 
+    /// Takes back records that are no longer needed, so that the next rows need no allocations.
+    pub(crate) fn reuse(&mut self, records: &mut Vec<Record>) {
+        records.retain(|record| record.text.len() <= MAX_REUSED_ROW);
+        std::mem::swap(&mut self.spare, records);
+        records.clear();
+    }
+
     /// The next row that is whole; `all`: no more will come.
     pub(crate) fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
         while !self.ended {
@@ -107,17 +120,20 @@ impl Reader {
                 }
                 break;
             };
-            let row = self.input[self.start..end].to_vec();
+            let mut record = self.spare.pop().unwrap_or_default();
+            self.input[self.start..end].clone_into(&mut record.text);
             (self.start, self.seen) = (next, next);
             self.ended = last;
-            if last && row.is_empty() {
+            if last && record.text.is_empty() {
                 break;
             }
             self.line += 1;
             if std::mem::take(&mut self.has_header) {
-                self.check_header(&row).map_err(|error| self.at(error, &row))?;
+                self.check_header(&mut record).map_err(|error| self.at(error, &record.text))?;
             } else {
-                return self.row(row).map(Some);
+                self.split(&mut record).map_err(|error| self.at(error, &record.text))?;
+                self.force_nulls(&mut record);
+                return Ok(Some(record));
             }
         }
         Ok(None)
@@ -239,11 +255,11 @@ impl Reader {
             .hint(format!("Use \"{escape}\" to represent {what}."))
     }
 
-    fn check_header(&self, row: &[u8]) -> Result<(), SqlError> {
+    fn check_header(&self, record: &mut Record) -> Result<(), SqlError> {
         if self.options.header != Header::Match {
             return Ok(());
         }
-        let record = self.split(row)?;
+        self.split(record)?;
         let (found, wanted) = (record.fields.len(), self.names.len());
         if found != wanted {
             let message =
@@ -265,9 +281,8 @@ impl Reader {
         Ok(())
     }
 
-    fn row(&self, text: Vec<u8>) -> Result<Record, SqlError> {
-        let mut record = self.split(&text).map_err(|error| self.at(error, &text))?;
-        let Record { fields, values, .. } = &mut record;
+    /// Applies `FORCE_NULL` and `FORCE_NOT_NULL`.
+    fn force_nulls(&self, Record { fields, values, .. }: &mut Record) {
         for &place in self.force_not_null.union(&self.force_null) {
             let Some(field) = fields.get_mut(place) else { continue };
             match field {
@@ -284,24 +299,31 @@ impl Reader {
                 _ => {}
             }
         }
-        Ok(Record { text, ..record })
     }
 
-    /// Splits a row into its fields. The record does not have the row's text yet.
-    fn split(&self, row: &[u8]) -> Result<Record, SqlError> {
-        let mut values = String::with_capacity(row.len());
-        let fields = if self.names.is_empty() && row.is_empty() {
-            Vec::new()
+    /// Splits a record's text into fields, which replace those that it had.
+    fn split(&self, record: &mut Record) -> Result<(), SqlError> {
+        let Record { line, text, fields, values } = record;
+        *line = self.line;
+        fields.clear();
+        fields.reserve(self.names.len());
+        values.clear();
+        values.reserve(text.len());
+        if self.names.is_empty() && text.is_empty() {
+            Ok(())
         } else if self.is_csv() {
-            self.csv(row, &mut values)?
+            self.csv(text, fields, values)
         } else {
-            self.text(row, &mut values)?
-        };
-        Ok(Record { line: self.line, text: Vec::new(), fields, values })
+            self.text(text, fields, values)
+        }
     }
 
-    fn text(&self, row: &[u8], values: &mut String) -> Result<Vec<Field>, SqlError> {
-        let mut fields = Vec::with_capacity(self.names.len());
+    fn text(
+        &self,
+        row: &[u8],
+        fields: &mut Vec<Field>,
+        values: &mut String,
+    ) -> Result<(), SqlError> {
         let (mut start, mut at, mut escaped) = (0, 0, false);
         loop {
             let found = memchr2(self.options.delimiter, b'\\', &row[at..]);
@@ -322,16 +344,20 @@ impl Reader {
                                 .decode(plain.as_deref().unwrap_or(raw), values)?,
                         )
                     });
-                    let Some(end) = end else { return Ok(fields) };
+                    let Some(end) = end else { return Ok(()) };
                     (start, at, escaped) = (end + 1, end + 1, false);
                 }
             }
         }
     }
 
-    fn csv(&self, row: &[u8], values: &mut String) -> Result<Vec<Field>, SqlError> {
+    fn csv(
+        &self,
+        row: &[u8],
+        fields: &mut Vec<Field>,
+        values: &mut String,
+    ) -> Result<(), SqlError> {
         let Options { delimiter, quote, escape, ref null, encoding, .. } = self.options;
-        let mut fields = Vec::with_capacity(self.names.len());
         let (mut value, mut quoted, mut was_quoted) = (Vec::new(), false, false);
         let mut rest = row.iter().copied().peekable();
         loop {
@@ -361,7 +387,7 @@ impl Reader {
                     value.clear();
                     was_quoted = false;
                     if byte.is_none() {
-                        return Ok(fields);
+                        return Ok(());
                     }
                 }
             }

@@ -59,6 +59,24 @@ fn shown(with: &str, columns: &[&str], text: &str) -> String {
 }
 
 #[test]
+fn a_reused_record_keeps_its_buffers_and_nothing_of_its_row() {
+    let (with, names) = ("(FORMAT csv, NULL 'none', FORCE_NOT_NULL (b))", ["a", "b"]);
+    let text = format!("first,none,extra\n,\nnone,x\n{},\nlast,\n", "long".repeat(200));
+    let options = options_of(&copying(with)).expect("good options");
+    let mut reader = Reader::new(options, names.map(str::to_owned).into());
+    reader.add(text.as_bytes());
+    let mut capacities = Vec::new();
+    for expected in read(with, &names, text.as_bytes(), 1).expect("valid") {
+        let row = reader.next(true).expect("valid").expect("a row");
+        assert_eq!(row, expected);
+        capacities.push(row.text.capacity());
+        reader.reuse(&mut vec![row]);
+    }
+    assert_eq!(capacities[1..3], [capacities[0]; 2]);
+    assert!(capacities[4] < 800, "the long row's buffer is freed");
+}
+
+#[test]
 fn text_has_backslashes() {
     assert_eq!(
         shown("", &["a", "b"], "1\tx\\ty\n\\N\t\n2\t\\x41\\102\\\\\\q\n3\tone\\\ntwo\n\\.\nrest\n"),

@@ -120,7 +120,10 @@ impl CopyIn {
                 .await;
         self.count += added.map_err(|error| self.so_far(explain(error)))?;
         self.taken += self.rows.rows.len() as u64;
-        self.rows.rows.clear();
+        match &mut self.reader {
+            AnyReader::Lines(reader) => reader.reuse(&mut self.rows.rows),
+            AnyReader::Binary(_) => self.rows.rows.clear(),
+        }
         self.bytes = 0;
         Ok(())
     }

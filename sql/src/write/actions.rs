@@ -9,11 +9,10 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_catalog::TriggerEvent::{Delete, Insert, Update};
 use meridian_sql_types::assign::{assign_array, is_unchanged};
-use meridian_sql_types::error::external;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::OwnWrites;
 
-use super::copy_from::CopiedRows;
+use super::copy_from::{CopiedRows, ParsedRows};
 use super::upsert::Upsert;
 use super::violations::already_modified;
 use super::work::{Work, Written};
@@ -37,6 +36,8 @@ enum SourceRows<'r> {
     /// A stream, and the most rows in a chunk.
     Read(BoxStream<'r, datafusion::common::Result<Row>>, usize),
     Locked(Box<LockRows<'r>>),
+    /// The rows of a COPY, and the most in a chunk.
+    Copied(ParsedRows<'r>, usize),
 }
 
 impl SourceRows<'_> {
@@ -44,6 +45,7 @@ impl SourceRows<'_> {
         let (rows, most) = match self {
             Self::Read(rows, most) => (rows, *most),
             Self::Locked(rows) => return rows.next_chunk().await,
+            Self::Copied(rows, most) => return Ok(rows.next_chunk(*most, CHUNK_BYTES)?),
         };
         let (mut chunk, mut bytes) = (Vec::new(), 0);
         while chunk.len() < most
@@ -152,9 +154,8 @@ impl TableWriter<'_> {
                 }
             }
             (_, Some(copied), Action::Insert(insertion)) => {
-                let rows =
-                    stream::iter(copied.parsed(&write.table.info, insertion, &work.scope.format));
-                SourceRows::Read(rows.map_err(external).fuse().boxed(), most)
+                let rows = copied.parsed(&write.table.info, insertion, &work.scope.format);
+                SourceRows::Copied(rows, most)
             }
             _ => SourceRows::Read(stream::iter([Ok(Row::new())]).boxed(), most),
         };
@@ -191,12 +192,18 @@ impl TableWriter<'_> {
         {
             self.check_constants(assignments).await?;
         }
+        let may_skip_rows = insertion.filter.is_some() || !self.write.operations.is_empty();
+        let (row_id, defaults) = match insertion.defaults.split_last() {
+            Some(((position, Operand::RowId), others)) => (Some(*position), others),
+            _ => (None, insertion.defaults.as_slice()),
+        };
         while let Some(mut chunk) = source.next_chunk().await? {
             let lists = self.convert_columns(&insertion.rows, &mut chunk)?;
             let count = chunk.len() * lists.len();
             for group in self.groups(count) {
                 let (mut rows, ends_chunk) = (Vec::with_capacity(group.len()), group.end == count);
                 let computed = async {
+                    let (mut ids, size) = (None, group.len());
                     for place in group {
                         let (from, given) =
                             (&mut chunk[place / lists.len()], &lists[place % lists.len()]);
@@ -207,9 +214,20 @@ impl TableWriter<'_> {
                             row = vec![ScalarValue::Null; table.columns.len()];
                             self.assign(given, from, &mut row, count - place).await?;
                         }
-                        self.assign(&insertion.defaults, from, &mut row, count - place).await?;
-                        if work.evaluator.accepts(insertion.filter.as_ref(), &row).await?
-                            && self.before_row(Insert, None, Some(&mut row)).await?
+                        if !defaults.is_empty() {
+                            self.assign(defaults, from, &mut row, count - place).await?;
+                        }
+                        if let Some(position) = row_id {
+                            // A function in the first row's values may have added earlier rows.
+                            let ids = match &mut ids {
+                                Some(ids) => ids,
+                                None => ids.insert(work.evaluator.row_ids(size)?),
+                            };
+                            row[position] = ids.next().into();
+                        }
+                        if !may_skip_rows
+                            || work.evaluator.accepts(insertion.filter.as_ref(), &row).await?
+                                && self.before_row(Insert, None, Some(&mut row)).await?
                         {
                             rows.push(row);
                         }
@@ -375,7 +393,7 @@ impl TableWriter<'_> {
     /// Sets columns of a new row. `rows` counts this row and those that are known to follow.
     pub(super) async fn assign(
         &self,
-        assignments: &Assignments,
+        assignments: &[(usize, Operand)],
         from: &[ScalarValue],
         row: &mut [ScalarValue],
         rows: usize,

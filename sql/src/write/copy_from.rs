@@ -66,10 +66,42 @@ impl<'a> CopiedRows<'a> {
         table: &TableInfo,
         insertion: &Insertion,
         format: &'a SessionFormat,
-    ) -> impl Iterator<Item = Result<Row, SqlError>> + use<'a> {
-        let types: Vec<_> =
+    ) -> ParsedRows<'a> {
+        let types =
             insertion.rows.iter().flatten().map(|(at, _)| table.columns[*at].pg_type).collect();
-        self.1.iter().map(move |record| parse(self.0, record, &types, format))
+        ParsedRows { copied: self.0, rest: self.1, types, format }
+    }
+}
+
+/// See [`CopiedRows::parsed`].
+pub(super) struct ParsedRows<'a> {
+    copied: &'a Copied,
+    rest: &'a [Record],
+    types: Vec<PgType>,
+    format: &'a SessionFormat,
+}
+
+impl ParsedRows<'_> {
+    /// Parses the next rows, until there are `most_rows` or their input has `most_bytes`. A malformed
+    /// row ends the chunk and fails the next call, so that the earlier rows are checked first.
+    pub(super) fn next_chunk(
+        &mut self,
+        most_rows: usize,
+        most_bytes: usize,
+    ) -> Result<Option<Vec<Row>>, SqlError> {
+        let (mut chunk, mut bytes) = (Vec::with_capacity(self.rest.len().min(most_rows)), 0);
+        while chunk.len() < most_rows
+            && bytes < most_bytes
+            && let [record, rest @ ..] = self.rest
+        {
+            match parse(self.copied, record, &self.types, self.format) {
+                Ok(row) => chunk.push(row),
+                Err(error) if chunk.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+            (self.rest, bytes) = (rest, bytes + record.size());
+        }
+        Ok(Some(chunk).filter(|it| !it.is_empty()))
     }
 }
 

@@ -289,4 +289,8 @@ async fn a_copy_of_several_groups_fires_triggers_as_one_statement() {
     let rows: String = (0..2_000).map(|n| format!("{n}\n")).collect();
     assert_eq!(copy_in(&client, "COPY fired FROM STDIN", &[rows]).await, Ok(1_999));
     assert_eq!(copy_out(&client, firings).await, "a,0\nb,1500\nc,1999\nd,1999\n");
+
+    // A malformed row does not hide the error of an earlier one.
+    let failed = copy_in(&client, "COPY fired FROM STDIN", &["\\N\nx\n"]).await;
+    assert!(failed.clone().is_err_and(|error| error.starts_with("23502")), "{failed:?}");
 }

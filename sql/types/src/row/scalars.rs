@@ -50,10 +50,13 @@ impl RowCodec {
             _ => 8,
         };
         let mut writer = Writer::with_capacity(4 + self.stored.iter().map(size).sum::<usize>());
-        for &position in self.stored.iter().filter(|at| !row[**at].is_null()) {
+        for &position in self.stored.iter() {
             let (value, column) = (&row[position], &self.schema.columns[position]);
             if let Some(stored) = to_stored(value, column.pg_type) {
                 writer.put(column.id, stored);
+                continue;
+            }
+            if value.is_null() {
                 continue;
             }
             let array = value.to_array().map_err(internal)?;
@@ -137,10 +140,10 @@ fn absent(field: &Field) -> Result<ScalarValue, SqlError> {
 
 pub(super) fn to_key(value: &ScalarValue, pg_type: PgType) -> Result<KeyValue, SqlError> {
     Ok(match (value, pg_type) {
-        _ if value.is_null() => KeyValue::Null,
         (ScalarValue::Int32(Some(value)), PgType::Int4) => KeyValue::Int((*value).into()),
         (ScalarValue::Int64(Some(value)), PgType::Int8) => KeyValue::Int(*value),
         (ScalarValue::Utf8(Some(text)), _) if pg_type.is_string() => KeyValue::Text(text.clone()),
+        _ if value.is_null() => KeyValue::Null,
         _ => Column::new(value.to_array().map_err(internal)?.as_ref(), pg_type)?.key_value(0),
     })
 }
