@@ -22,6 +22,7 @@ pub struct WriteBatch {
     /// The positions and values of all versions, so that a version needs no allocation of its own.
     buffer: Vec<u8>,
     failure: Option<StorageError>,
+    pub(super) ends_load: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -114,6 +115,12 @@ impl WriteBatch {
     /// those below the newest one at or below the horizon, and that one too if it is a tombstone.
     pub fn collect_garbage(&mut self, range: KeyRange, horizon: Timestamp) {
         self.changes.push(Change::CollectGarbage { range, horizon });
+    }
+
+    /// Marks the batch as the last of a bulk load. If the load was large, its flush then starts in the
+    /// background, when it no longer delays the load.
+    pub fn end_load(&mut self) {
+        self.ends_load = true;
     }
 
     /// Marks the batch as incomplete because a read failed while it was computed. Committing it

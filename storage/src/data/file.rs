@@ -34,6 +34,8 @@ const MAX_MEMTABLE: usize = 32 << 20;
 /// A flush is requested after so many batches were written through. Until then redb cannot reuse the
 /// pages that they have freed, and looks through all of those at each commit.
 const FLUSH_BATCHES: usize = 400;
+/// A flush is requested at the [end of a load](WriteBatch::end_load) if so many bytes were written through.
+const LARGE_LOAD: usize = 32 << 20;
 
 type Batches<'b> = &'b mut dyn Iterator<Item = WriteBatch>;
 
@@ -160,6 +162,14 @@ impl DataFile {
 
     /// Makes a batch visible. Returns whether a flush should be requested.
     pub(super) fn commit(&self, batch: WriteBatch) -> Result<bool, StorageError> {
+        let ends_load = batch.ends_load;
+        // A running flush has the lock.
+        let is_large = || self.volatile.try_lock().is_ok_and(|it| it.bytes >= LARGE_LOAD);
+        Ok(self.add(batch)? || ends_load && is_large())
+    }
+
+    /// Adds a batch to the memtable, or writes it through. Returns whether either needs a flush.
+    fn add(&self, batch: WriteBatch) -> Result<bool, StorageError> {
         let bytes = batch.bytes();
         if bytes < LARGE_BATCH && !batch.removes_range() {
             let unstored = self.unstored_deletions(&batch);

@@ -404,6 +404,20 @@ fn a_load_of_40_mib_needs_no_flush_but_400_batches_do() {
 }
 
 #[test]
+fn only_the_end_of_a_large_load_needs_a_flush() {
+    in_virtual_time(|env, disk| async move {
+        let store = open(&env, &disk);
+        for number in 1..=32_u8 {
+            let (mut rows, mut last) = (WriteBatch::new(), WriteBatch::new());
+            rows.put([number], at(1), Some(vec![0; 1 << 20]));
+            last.end_load();
+            let are_due = [rows, last].map(|it| store.shared.file.commit(it).expect("no fault"));
+            assert_eq!(are_due, [false, number == 32], "batch {number}");
+        }
+    });
+}
+
+#[test]
 fn a_flush_of_nothing_is_free() {
     in_virtual_time(|env, disk| async move {
         let store = open(&env, &disk);

@@ -61,6 +61,7 @@ pub(crate) fn apply_next_chunk(
     let is_last = stored.written >= stored.end;
     if is_last {
         apply.state.staged.remove(&txn);
+        apply.batch.end_load();
     }
     let chunk = apply.view.record(&name)?.expect("a prepared transaction has all its chunks");
     let chunk = Packed::from_record(chunk);
