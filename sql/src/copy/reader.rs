@@ -17,6 +17,9 @@ pub(super) const MAX_ROW: usize = 64 << 20;
 /// The buffers of a longer row are not reused, so that they do not stay allocated.
 const MAX_REUSED_ROW: usize = 512;
 
+/// Each reused record grows to its longest row, so their number is limited too.
+pub(super) const MAX_REUSED_RECORDS: usize = 10_000;
+
 /// How lines end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Eol {
@@ -104,6 +107,7 @@ impl Reader {
 
     /// Takes back records that are no longer needed, so that the next rows need no allocations.
     pub(crate) fn reuse(&mut self, records: &mut Vec<Record>) {
+        records.truncate(MAX_REUSED_RECORDS);
         records.retain(|record| record.text.len() <= MAX_REUSED_ROW);
         std::mem::swap(&mut self.spare, records);
         records.clear();

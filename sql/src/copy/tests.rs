@@ -59,6 +59,22 @@ fn shown(with: &str, columns: &[&str], text: &str) -> String {
 }
 
 #[test]
+fn only_a_limited_number_of_records_is_reused() {
+    use super::reader::MAX_REUSED_RECORDS;
+    let options = options_of(&copying("")).expect("good options");
+    let mut reader = Reader::new(options, vec!["a".to_owned()]);
+    let mut read_all = |value: &str| {
+        reader.add(format!("{value}\n").repeat(MAX_REUSED_RECORDS + 5).as_bytes());
+        let mut rows: Vec<_> = std::iter::from_fn(|| reader.next(false).expect("valid")).collect();
+        let large = rows.iter().filter(|row| row.text.capacity() >= 100).count();
+        reader.reuse(&mut rows);
+        large
+    };
+    assert_eq!(read_all(&"x".repeat(100)), MAX_REUSED_RECORDS + 5);
+    assert_eq!(read_all("x"), MAX_REUSED_RECORDS);
+}
+
+#[test]
 fn a_reused_record_keeps_its_buffers_and_nothing_of_its_row() {
     let (with, names) = ("(FORMAT csv, NULL 'none', FORCE_NOT_NULL (b))", ["a", "b"]);
     let text = format!("first,none,extra\n,\nnone,x\n{},\nlast,\n", "long".repeat(200));

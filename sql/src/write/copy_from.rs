@@ -53,11 +53,18 @@ impl CopyProgress {
 
 /// Some of the rows of a COPY.
 #[derive(Clone, Copy)]
-pub(super) struct CopiedRows<'a>(&'a Copied, &'a [Record], &'a CopyProgress);
+pub(super) struct CopiedRows<'a> {
+    copied: &'a Copied,
+    records: &'a [Record],
+    progress: &'a CopyProgress,
+    /// Whether the rows before a malformed one are added before it fails. Otherwise [`first_wrong`]
+    /// checks them, and adding them here too would take their sequence values twice.
+    defers_malformed: bool,
+}
 
 impl<'a> CopiedRows<'a> {
     pub(super) fn progress(self) -> &'a CopyProgress {
-        self.2
+        self.progress
     }
 
     /// The rows with values of their columns' types.
@@ -69,37 +76,36 @@ impl<'a> CopiedRows<'a> {
     ) -> ParsedRows<'a> {
         let types =
             insertion.rows.iter().flatten().map(|(at, _)| table.columns[*at].pg_type).collect();
-        ParsedRows { copied: self.0, rest: self.1, types, format }
+        ParsedRows { rest: self, types, format }
     }
 }
 
 /// See [`CopiedRows::parsed`].
 pub(super) struct ParsedRows<'a> {
-    copied: &'a Copied,
-    rest: &'a [Record],
+    rest: CopiedRows<'a>,
     types: Vec<PgType>,
     format: &'a SessionFormat,
 }
 
 impl ParsedRows<'_> {
-    /// Parses the next rows, until there are `most_rows` or their input has `most_bytes`. A malformed
-    /// row ends the chunk and fails the next call, so that the earlier rows are checked first.
+    /// Parses the next rows, until there are `most_rows` or their input has `most_bytes`.
     pub(super) fn next_chunk(
         &mut self,
         most_rows: usize,
         most_bytes: usize,
     ) -> Result<Option<Vec<Row>>, SqlError> {
-        let (mut chunk, mut bytes) = (Vec::with_capacity(self.rest.len().min(most_rows)), 0);
+        let CopiedRows { copied, records, defers_malformed, .. } = &mut self.rest;
+        let (mut chunk, mut bytes) = (Vec::with_capacity(records.len().min(most_rows)), 0);
         while chunk.len() < most_rows
             && bytes < most_bytes
-            && let [record, rest @ ..] = self.rest
+            && let [record, rest @ ..] = *records
         {
-            match parse(self.copied, record, &self.types, self.format) {
+            match parse(copied, record, &self.types, self.format) {
                 Ok(row) => chunk.push(row),
-                Err(error) if chunk.is_empty() => return Err(error),
-                Err(_) => break,
+                Err(_) if *defers_malformed && !chunk.is_empty() => break,
+                Err(error) => return Err(error),
             }
-            (self.rest, bytes) = (rest, bytes + record.size());
+            (*records, bytes) = (rest, bytes + record.size());
         }
         Ok(Some(chunk).filter(|it| !it.is_empty()))
     }
@@ -163,14 +169,15 @@ pub(crate) async fn try_lock_copied(
 
 fn adding<'a>(
     copied: &'a Copied,
-    rows: &'a [Record],
+    records: &'a [Record],
     progress: &'a CopyProgress,
+    defers_malformed: bool,
 ) -> Invocation<'a> {
     static NONE: Parameters = Parameters { types: Vec::new(), values: Vec::new() };
     Invocation {
         statement: Unbound::copy(copied),
         parameters: &NONE,
-        copied: Some(CopiedRows(copied, rows, progress)),
+        copied: Some(CopiedRows { copied, records, progress, defers_malformed }),
     }
 }
 
@@ -181,13 +188,13 @@ pub(crate) async fn copy(
     progress: &CopyProgress,
     alone: bool,
 ) -> Result<u64, SqlError> {
-    let copy = adding(copied, &copied.rows, progress);
     // An error of the lookup is reported when the rows are bound.
     let has_triggers = copied_table(&context.scope(), &copied.table)
         .is_ok_and(|table| context.catalog().triggers(table.id).enabled().next().is_some());
     if copied.rows.is_empty() && !has_triggers {
         return Ok(0);
     }
+    let copy = adding(copied, &copied.rows, progress, has_triggers);
     if !alone {
         let txn = block_txn(context)?;
         let writes = txn.write_count();
@@ -239,7 +246,7 @@ async fn first_wrong(
     while !rest.is_empty() {
         let (rows, behind) = rest.split_at(size.clamp(1, rest.len()));
         let writes = txn.write_count();
-        match run_in(context, txn, &adding(copied, rows, &CopyProgress::default())).await {
+        match run_in(context, txn, &adding(copied, rows, &CopyProgress::default(), false)).await {
             Ok(_) => rest = behind,
             Err(error) if rows.len() == 1 => return copied.blame(&rows[0], error),
             Err(error)

@@ -294,3 +294,17 @@ async fn a_copy_of_several_groups_fires_triggers_as_one_statement() {
     let failed = copy_in(&client, "COPY fired FROM STDIN", &["\\N\nx\n"]).await;
     assert!(failed.clone().is_err_and(|error| error.starts_with("23502")), "{failed:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_before_a_malformed_one_take_one_sequence_value_each() {
+    let server = Server::local().await;
+    let client = server.connect(1).await;
+    let schema = "DROP TABLE IF EXISTS numbered;
+        CREATE TABLE numbered (id int GENERATED ALWAYS AS IDENTITY (MAXVALUE 3), a int)";
+    client.batch_execute(schema).await.expect("it runs");
+    let failed = copy_in(&client, "COPY numbered (a) FROM STDIN", &["1\n2\nx\n"]).await;
+    assert!(failed.clone().is_err_and(|error| error.starts_with("22P02")), "{failed:?}");
+    assert_eq!(copy_in(&client, "COPY numbered (a) FROM STDIN", &["3\n"]).await, Ok(1));
+    assert_eq!(copy_out(&client, "COPY numbered TO STDOUT CSV").await, "3,3\n");
+    client.batch_execute("DROP TABLE numbered").await.expect("it runs");
+}
