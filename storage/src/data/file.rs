@@ -163,7 +163,7 @@ impl DataFile {
     /// Makes a batch visible. Returns whether a flush should be requested.
     pub(super) fn commit(&self, batch: WriteBatch) -> Result<bool, StorageError> {
         let ends_load = batch.ends_load;
-        // A running flush has the lock.
+        // While a flush or another large batch has the lock, a later trigger starts the flush.
         let is_large = || self.volatile.try_lock().is_ok_and(|it| it.bytes >= LARGE_LOAD);
         Ok(self.add(batch)? || ends_load && is_large())
     }
