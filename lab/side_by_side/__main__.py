@@ -26,6 +26,7 @@ from workloads import Driver, Options, Row, Workloads
 SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Meridian+TLS", "Calvin")
 # Meridian's balancer starts 10 s after the nodes, and acts every 2 s.
 BALANCED_AFTER_SECONDS = 14
+WARMED_BYTES = 3 << 30
 
 
 def positive(text: str) -> int:
@@ -86,6 +87,16 @@ def measure(cluster: Cluster, drive: Driver) -> Sample:
     return Sample(done.per_second, done.p99_ms, cpu_ms, peak, client_cpu_ms)
 
 
+def warm_memory() -> None:
+    """Writes to free memory and releases it, so that the next program finds it mapped.
+
+    A virtual machine may return free pages to its host, which makes their next use slow. A load
+    needs about a gigabyte of new pages, and took up to twice as long after such a return.
+    """
+    free = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    _ = b"x" * min(WARMED_BYTES, free // 2)
+
+
 def start(
     system: str, binary: Path, folder: Path, *, read_committed: bool
 ) -> AbstractContextManager[Cluster]:
@@ -116,6 +127,7 @@ def run_system(
                 if name.startswith("Meridian"):
                     time.sleep(max(balanced_at - time.monotonic(), 0))
                 if row.is_load:
+                    warm_memory()
                     # Its tables get as much time as those of an untimed load.
                     balanced_at = time.monotonic() + BALANCED_AFTER_SECONDS
                 drive = row.drive_etcd if name == "etcd" and row.drive_etcd else row.drive
