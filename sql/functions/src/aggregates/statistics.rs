@@ -277,9 +277,10 @@ impl Accumulator for Exact {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         for row in 0..values[0].len() {
             if let Some(number) = cell::number(&Cell::of(&values[0], row).map_err(external)?) {
-                self.sums[0] += 1;
-                self.sums[2] += unconstrained::product(&number, &number);
-                self.sums[1] += number;
+                let [count, sum, squares] = &mut self.sums;
+                *count += 1;
+                *sum = unconstrained::sum(sum, &number);
+                *squares = unconstrained::sum(squares, &unconstrained::product(&number, &number));
             }
         }
         Ok(())
@@ -300,9 +301,31 @@ impl Accumulator for Exact {
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
         for (sum, parts) in self.sums.iter_mut().zip(states) {
             for part in parts.as_string::<i32>().iter().flatten() {
-                *sum += part.parse::<BigDecimal>().map_err(|e| internal_datafusion_err!("{e}"))?;
+                let part = part.parse().map_err(|e| internal_datafusion_err!("{e}"))?;
+                *sum = unconstrained::sum(sum, &part);
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_states_keep_the_scale_of_a_zero() {
+        let new = || Exact { sample: true, root: false, sums: Default::default() };
+        let mut merged = new();
+        for term in ["100000000000000000.5", "0.000000"] {
+            let (mut part, term) = (new(), term.parse().expect("a number"));
+            let terms = numeric(Some(&term)).and_then(|it| it.to_array()).expect("an array");
+            part.update_batch(&[terms]).expect("added");
+            let state = part.state().expect("a state");
+            let state: Vec<_> = state.iter().flat_map(ScalarValue::to_array).collect();
+            merged.merge_batch(&state).expect("merged");
+        }
+        let variance = merged.result().expect("computed").expect("two terms");
+        assert_eq!(variance.to_plain_string(), "5000000000000000050000000000000000.125000000000");
     }
 }

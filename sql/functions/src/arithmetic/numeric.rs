@@ -96,8 +96,8 @@ impl Operation {
     fn of(self, left: &BigDecimal, right: &BigDecimal) -> Result<BigDecimal, SqlError> {
         let scale = BigDecimal::fractional_digit_count;
         Ok(match self {
-            // `BigDecimal` keeps at most 15 decimals of a zero that it adds.
-            Self::Add => (left + right).with_scale(scale(left).max(scale(right))),
+            Self::Add => unconstrained::sum(left, right),
+            // `BigDecimal` can lose the scale of a zero operand.
             Self::Subtract => (left - right).with_scale(scale(left).max(scale(right))),
             Self::Multiply => unconstrained::product(left, right),
             Self::Divide | Self::Mean => unconstrained::quotient(left, right)?,

@@ -156,6 +156,12 @@ fn first_digit(number: &BigDecimal) -> (i64, i64) {
     (weight, first.to_i64().unwrap_or(i64::MAX))
 }
 
+/// The sum, with the larger scale of the two. The library ignores the scale of a zero.
+#[must_use]
+pub fn sum(left: &BigDecimal, right: &BigDecimal) -> BigDecimal {
+    (left + right).with_scale(left.fractional_digit_count().max(right.fractional_digit_count()))
+}
+
 /// The product, with the scales added up, as PostgreSQL has it: the library drops zeros where one factor is 1.
 #[must_use]
 pub fn product(left: &BigDecimal, right: &BigDecimal) -> BigDecimal {
