@@ -90,8 +90,6 @@ impl Copied {
         let line = format!("COPY {}, line {}", self.table_name(), row.line);
         match error.sqlstate {
             _ if error.context.is_some() => error,
-            // Looked at when all is there.
-            SqlState::FOREIGN_KEY_VIOLATION => error,
             SqlState::UNIQUE_VIOLATION => error.context(line),
             _ if row.text.is_empty() && !row.fields.is_empty() => error.context(line),
             _ => error.context(format!("{line}: {}", shown(&row.text))),

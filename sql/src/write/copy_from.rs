@@ -1,5 +1,6 @@
 //! Inserts the rows of COPY FROM.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub(crate) struct CopyProgress {
     /// Whether another group follows the present one.
     pub(crate) continues: bool,
     earlier: Mutex<TriggerQueue>,
+    /// Whether a malformed row has ended the COPY. Its error already names the line.
+    is_malformed: AtomicBool,
 }
 
 impl CopyProgress {
@@ -57,9 +60,6 @@ pub(super) struct CopiedRows<'a> {
     copied: &'a Copied,
     records: &'a [Record],
     progress: &'a CopyProgress,
-    /// Whether the rows before a malformed one are added before it fails. Otherwise [`first_wrong`]
-    /// checks them, and adding them here too would take their sequence values twice.
-    defers_malformed: bool,
 }
 
 impl<'a> CopiedRows<'a> {
@@ -89,12 +89,13 @@ pub(super) struct ParsedRows<'a> {
 
 impl ParsedRows<'_> {
     /// Parses the next rows, until there are `most_rows` or their input has `most_bytes`.
+    /// A malformed row fails only as the first of a chunk, so that the rows before it are checked first.
     pub(super) fn next_chunk(
         &mut self,
         most_rows: usize,
         most_bytes: usize,
     ) -> Result<Option<Vec<Row>>, SqlError> {
-        let CopiedRows { copied, records, defers_malformed, .. } = &mut self.rest;
+        let CopiedRows { copied, records, progress } = &mut self.rest;
         let (mut chunk, mut bytes) = (Vec::with_capacity(records.len().min(most_rows)), 0);
         while chunk.len() < most_rows
             && bytes < most_bytes
@@ -102,8 +103,11 @@ impl ParsedRows<'_> {
         {
             match parse(copied, record, &self.types, self.format) {
                 Ok(row) => chunk.push(row),
-                Err(_) if *defers_malformed && !chunk.is_empty() => break,
-                Err(error) => return Err(error),
+                Err(_) if !chunk.is_empty() => break,
+                Err(error) => {
+                    progress.is_malformed.store(true, Ordering::Relaxed);
+                    return Err(error);
+                }
             }
             (*records, bytes) = (rest, bytes + record.size());
         }
@@ -171,13 +175,12 @@ fn adding<'a>(
     copied: &'a Copied,
     records: &'a [Record],
     progress: &'a CopyProgress,
-    defers_malformed: bool,
 ) -> Invocation<'a> {
     static NONE: Parameters = Parameters { types: Vec::new(), values: Vec::new() };
     Invocation {
         statement: Unbound::copy(copied),
         parameters: &NONE,
-        copied: Some(CopiedRows { copied, records, progress, defers_malformed }),
+        copied: Some(CopiedRows { copied, records, progress }),
     }
 }
 
@@ -194,13 +197,15 @@ pub(crate) async fn copy(
     if copied.rows.is_empty() && !has_triggers {
         return Ok(0);
     }
-    let copy = adding(copied, &copied.rows, progress, has_triggers);
+    let copy = adding(copied, &copied.rows, progress);
+    // Trying the rows again would repeat triggers, and a malformed row is known already.
+    let is_final = || has_triggers || progress.is_malformed.load(Ordering::Relaxed);
     if !alone {
         let txn = block_txn(context)?;
         let writes = txn.write_count();
         return match run_in(context, &txn, &copy).await {
             Ok(written) => Ok(written.count),
-            Err(error) if has_triggers => Err(error),
+            Err(error) if is_final() => Err(error),
             // A function in WHERE has made it write row by row, so the rows cannot be tried again.
             Err(error) if copied.filter.is_some() && txn.write_count() != writes => Err(error),
             Err(error) => Err(first_wrong(context, &txn, copied, error).await),
@@ -218,7 +223,7 @@ pub(crate) async fn copy(
     };
     match written {
         Ok(written) => Ok(written.count),
-        Err(error) if has_triggers => Err(error),
+        Err(error) if is_final() => Err(error),
         Err(error) => {
             let txn = context.begin_alone(None);
             let error = first_wrong(context, &txn, copied, error).await;
@@ -240,14 +245,20 @@ async fn first_wrong(
         ["0A", "22", "23"].iter().any(|class| error.sqlstate.code().starts_with(class))
     };
     let (mut rest, mut size) = (copied.rows.as_slice(), copied.rows.len());
-    if !for_a_row(&error) {
+    // Foreign keys are checked after the last row, so their errors have no line.
+    let is_of_foreign_key = |error: &SqlError| error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION;
+    if !for_a_row(&error) || is_of_foreign_key(&error) {
         return error;
     }
     while !rest.is_empty() {
         let (rows, behind) = rest.split_at(size.clamp(1, rest.len()));
         let writes = txn.write_count();
-        match run_in(context, txn, &adding(copied, rows, &CopyProgress::default(), false)).await {
+        match run_in(context, txn, &adding(copied, rows, &CopyProgress::default())).await {
             Ok(_) => rest = behind,
+            // The rows may refer to rows of a later part.
+            Err(error) if is_of_foreign_key(&error) => rest = behind,
+            // The earlier attempts have used up a sequence, so the row cannot be found.
+            Err(spent) if spent.sqlstate == SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED => break,
             Err(error) if rows.len() == 1 => return copied.blame(&rows[0], error),
             Err(error)
                 if !for_a_row(&error) || copied.filter.is_some() && txn.write_count() != writes =>

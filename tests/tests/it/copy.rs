@@ -308,3 +308,40 @@ async fn the_rows_before_a_malformed_one_take_one_sequence_value_each() {
     assert_eq!(copy_out(&client, "COPY numbered TO STDOUT CSV").await, "3,3\n");
     client.batch_execute("DROP TABLE numbered").await.expect("it runs");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_of_a_large_batch_take_one_sequence_value_each() {
+    let server = Server::local().await;
+    let client = server.connect(1).await;
+    let schema = "DROP TABLE IF EXISTS batched; CREATE TABLE batched (id serial, a int)";
+    client.batch_execute(schema).await.expect("it runs");
+    let with = if server.is_postgres() { "" } else { "(batch_size 10000)" };
+    let rows = format!("{}x\n", "1\n".repeat(2499));
+    let failed = copy_in(&client, &format!("COPY batched (a) FROM STDIN {with}"), &[rows]).await;
+    assert!(failed.clone().is_err_and(|error| error.contains("line 2500")), "{failed:?}");
+    let next = copy_out(&client, "COPY (SELECT nextval('batched_id_seq')) TO STDOUT").await;
+    assert_eq!(next, "2500\n");
+    client.batch_execute("DROP TABLE batched").await.expect("it runs");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_search_for_a_wrong_row_blames_no_valid_row() {
+    let server = Server::local().await;
+    let client = server.connect(1).await;
+    let schema = "DROP TABLE IF EXISTS linked, limited;
+        CREATE TABLE linked (a int PRIMARY KEY CHECK (a > 0), b int REFERENCES linked);
+        CREATE TABLE limited (id int GENERATED ALWAYS AS IDENTITY (MAXVALUE 3), a int CHECK (a > 0))";
+    client.batch_execute(schema).await.expect("it runs");
+    // The first two rows refer to each other.
+    for (last, code) in [("x,1", "22P02"), ("3", "22P04"), ("0,1", "23514"), ("1,1", "23505")] {
+        let rows = format!("1,2\n2,1\n{last}\n");
+        let error = copy_in(&client, "COPY linked FROM STDIN CSV", &[rows]).await.expect_err(last);
+        assert!(error.starts_with(code) && !error.contains("line 1"), "{last}: {error}");
+    }
+    for (rows, code) in [("1\n2\n3\n4\n", "2200H"), ("1\n2\n0\n", "23514")] {
+        client.batch_execute("ALTER TABLE limited ALTER id RESTART").await.expect("it runs");
+        let error = copy_in(&client, "COPY limited (a) FROM STDIN", &[rows]).await.expect_err(code);
+        assert!(error.starts_with(code) && !error.contains("line 1"), "{error}");
+    }
+    client.batch_execute("DROP TABLE linked, limited").await.expect("it runs");
+}
