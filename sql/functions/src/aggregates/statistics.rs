@@ -162,19 +162,17 @@ impl Moments {
         for (sum, of_finite_values) in sums {
             if !of_finite_values {
                 *sum = f64::NAN;
-            } else if sum.is_infinite() {
-                let message = "value out of range: overflow";
-                return Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
             }
         }
-        Ok(())
+        self.check_overflow(before, Self { sx: x, sy: y, ..Self::default() })
     }
 
-    fn merge(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) -> Result<(), SqlError> {
         if self.n == 0.0 || other.n == 0.0 {
             *self = if self.n == 0.0 { other } else { *self };
-            return;
+            return Ok(());
         }
+        let before = *self;
         let dx = self.sx / self.n - other.sx / other.n;
         let dy = self.sy / self.n - other.sy / other.n;
         let (product, n) = (self.n * other.n, self.n + other.n);
@@ -182,6 +180,20 @@ impl Moments {
         self.syy += other.syy + product * dy * dy / n;
         self.sxy += other.sxy + product * dx * dy / n;
         (self.n, self.sx, self.sy) = (n, self.sx + other.sx, self.sy + other.sy);
+        self.check_overflow(before, other)
+    }
+
+    /// Fails if a sum is infinite although it was finite in both of the combined parts.
+    fn check_overflow(self, left: Self, right: Self) -> Result<(), SqlError> {
+        let sums = |it: Self| [it.sx, it.sy, it.sxx, it.syy, it.sxy];
+        let [all, left, right] = [self, left, right].map(sums);
+        if (0..all.len())
+            .any(|at| all[at].is_infinite() && left[at].is_finite() && right[at].is_finite())
+        {
+            let message = "value out of range: overflow";
+            return Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
+        }
+        Ok(())
     }
 
     fn result(self, kind: Kind) -> Option<f64> {
@@ -240,7 +252,7 @@ impl Accumulator for Floats {
         for row in 0..states[0].len() {
             let [n, sx, sy, sxx, syy, sxy] =
                 std::array::from_fn(|at| states[at].as_primitive::<Float64Type>().value(row));
-            self.moments.merge(Moments { n, sx, sy, sxx, syy, sxy });
+            self.moments.merge(Moments { n, sx, sy, sxx, syy, sxy }).map_err(external)?;
         }
         Ok(())
     }
