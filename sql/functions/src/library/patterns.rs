@@ -192,7 +192,10 @@ fn chosen(call: &Call<'_>, options: usize) -> Result<Option<std::ops::Range<usiz
     let (start, nth) = (call.ordinal(2, "start", 1, 1)?, call.ordinal(3, "n", 1, 1)?);
     let group = call.ordinal(options + 1, "subexpr", 0, 0)?;
     let found = matches(&regex, call.text(0), start)?;
-    Ok(found.get(nth - 1).and_then(|groups| groups.get(group)?.clone()))
+    let Some(groups) = found.get(nth - 1) else { return Ok(None) };
+    // As in PostgreSQL, the first group of a pattern without groups is the whole match.
+    let group = if groups.len() == 1 && group == 1 { 0 } else { group };
+    Ok(groups.get(group).cloned().flatten())
 }
 
 fn regexp_instr(call: &Call<'_>) -> Outcome {
