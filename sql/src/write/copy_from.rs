@@ -250,22 +250,28 @@ async fn first_wrong(
     if !for_a_row(&error) || is_of_foreign_key(&error) {
         return error;
     }
-    while !rest.is_empty() {
-        let (rows, behind) = rest.split_at(size.clamp(1, rest.len()));
+    // How many rows at the start of `rest` are valid, but not written because they refer to later
+    // rows. Each attempt includes them, since the wrong row may repeat one of their keys.
+    let mut valid = 0;
+    while valid < rest.len() {
+        let (rows, behind) = rest.split_at(rest.len().min(valid + size.max(1)));
         let writes = txn.write_count();
         match run_in(context, txn, &adding(copied, rows, &CopyProgress::default())).await {
-            Ok(_) => rest = behind,
-            // The rows may refer to rows of a later part.
-            Err(error) if is_of_foreign_key(&error) => rest = behind,
+            Err(error) if is_of_foreign_key(&error) && txn.write_count() == writes => {
+                // Doubling bounds the repeated work if the first error does not recur.
+                (valid, size) = (rows.len(), 2 * size.max(1));
+            }
+            Ok(_) => (rest, valid) = (behind, 0),
+            Err(error) if is_of_foreign_key(&error) => (rest, valid) = (behind, 0),
             // The earlier attempts have used up a sequence, so the row cannot be found.
             Err(spent) if spent.sqlstate == SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED => break,
-            Err(error) if rows.len() == 1 => return copied.blame(&rows[0], error),
+            Err(error) if rows.len() == valid + 1 => return copied.blame(&rows[valid], error),
             Err(error)
                 if !for_a_row(&error) || copied.filter.is_some() && txn.write_count() != writes =>
             {
                 return error;
             }
-            Err(_) => size = rows.len() / 2,
+            Err(_) => size = (rows.len() - valid) / 2,
         }
     }
     error

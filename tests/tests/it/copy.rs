@@ -332,11 +332,17 @@ async fn the_search_for_a_wrong_row_blames_no_valid_row() {
         CREATE TABLE linked (a int PRIMARY KEY CHECK (a > 0), b int REFERENCES linked);
         CREATE TABLE limited (id int GENERATED ALWAYS AS IDENTITY (MAXVALUE 3), a int CHECK (a > 0))";
     client.batch_execute(schema).await.expect("it runs");
-    // The first two rows refer to each other.
-    for (last, code) in [("x,1", "22P02"), ("3", "22P04"), ("0,1", "23514"), ("1,1", "23505")] {
-        let rows = format!("1,2\n2,1\n{last}\n");
-        let error = copy_in(&client, "COPY linked FROM STDIN CSV", &[rows]).await.expect_err(last);
-        assert!(error.starts_with(code) && !error.contains("line 1"), "{last}: {error}");
+    // Each valid row refers to the next and the last to the first, so no proper part can be inserted.
+    for (wrong, code) in [("x,1", "22P02"), ("3", "22P04"), ("0,1", "23514"), ("1,1", "23505")] {
+        for line in 2..=10 {
+            let mut rows: Vec<_> = (1..=9).map(|a| format!("{a},{}\n", a % 9 + 1)).collect();
+            rows.insert(line - 1, format!("{wrong}\n"));
+            let copied = copy_in(&client, "COPY linked FROM STDIN CSV", &[rows.concat()]).await;
+            let error = copied.expect_err(wrong);
+            let named = error.split_once("line ").map(|(_, rest)| rest.split([':', ',', ')']));
+            assert!(error.starts_with(code), "{wrong}: {error}");
+            assert_eq!(named.and_then(|mut it| it.next()), Some(&*line.to_string()), "{error}");
+        }
     }
     for (rows, code) in [("1\n2\n3\n4\n", "2200H"), ("1\n2\n0\n", "23514")] {
         client.batch_execute("ALTER TABLE limited ALTER id RESTART").await.expect("it runs");
