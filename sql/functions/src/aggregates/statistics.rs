@@ -326,6 +326,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn merged_states_report_an_overflow_unless_a_part_is_infinite() {
+        let of = |x: f64| Moments { n: 1.0, sx: x, ..Moments::default() };
+        let error = of(1e200).merge(of(-1e200)).expect_err("the squares overflow");
+        assert_eq!(error.sqlstate, SqlState::NUMERIC_VALUE_OUT_OF_RANGE);
+
+        let mut infinite = Moments::default();
+        infinite.add(Kind::MeanX, 0.0, f64::INFINITY).expect("infinite input is valid");
+        infinite.merge(of(1.0)).expect("the sum was infinite before");
+        assert_eq!(infinite.result(Kind::MeanX), Some(f64::INFINITY));
+    }
+
+    #[test]
     fn merged_states_keep_the_scale_of_a_zero() {
         let new = || Exact { sample: true, root: false, sums: Default::default() };
         let mut merged = new();
