@@ -10,10 +10,10 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
@@ -135,6 +135,46 @@ impl PartitionStream for Rows {
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
         let batches = self.batches.lock().unwrap_or_else(PoisonError::into_inner).take();
         let batches = batches.unwrap_or_else(|| futures::stream::empty().boxed());
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches.map_err(external)))
+        let schema = Arc::clone(&self.schema);
+        let batches = batches.map(move |batch| check_types(batch.map_err(external)?, &schema));
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
+    }
+}
+
+/// Refuses columns of other types than the plan expects, on which DataFusion's aggregates panic.
+/// A damaged request can pair an intact plan with other columns.
+fn check_types(batch: RecordBatch, expected: &Schema) -> Result<RecordBatch> {
+    let mut pairs = batch.columns().iter().zip(expected.fields());
+    if batch.num_columns() < expected.fields().len()
+        || pairs.any(|(column, field)| !column.data_type().equals_datatype(field.data_type()))
+    {
+        return internal_err!("the columns of a partial aggregate do not match its plan");
+    }
+    Ok(batch)
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::arrow::array::{ArrayRef, Int32Array, StringArray};
+    use datafusion::arrow::datatypes::{DataType, Field};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_plan_refuses_columns_of_other_types() {
+        let fields = ["a", "b"].map(|name| Field::new(name, DataType::Utf8, true));
+        let plan = Arc::new(EmptyExec::new(Arc::new(Schema::new(fields.to_vec()))));
+        let partial = Partial::new(plan, &Arc::default()).expect("it has an encoding");
+        let text: ArrayRef = Arc::new(StringArray::from(vec!["x"]));
+        let number: ArrayRef = Arc::new(Int32Array::from(vec![1]));
+        let cases =
+            [(vec![&text, &text], true), (vec![&text, &number], false), (vec![&text], false)];
+        for (columns, is_valid) in cases {
+            let named = ["a", "b"].into_iter().zip(columns.into_iter().cloned());
+            let batch = RecordBatch::try_from_iter(named).expect("columns of one length");
+            let rows = futures::stream::iter([Ok(batch)]).boxed();
+            let output = partial.of(rows).expect("it starts").try_collect::<Vec<_>>().await;
+            assert_eq!(output.is_ok(), is_valid, "{output:?}");
+        }
     }
 }
