@@ -9,7 +9,9 @@ impl Author<'_> {
     pub fn pattern_match(&mut self) -> String {
         let text: String =
             (0..self.chance.below(8)).map(|_| *self.chance.pick(&["a", "b", "é"])).collect();
-        let operands = format!("'{text}', '{}'", self.pattern(2));
+        // Contrary to its manual, PostgreSQL can ignore `{1,1}?` on a group that ends another group.
+        let pattern = self.pattern(2).replace("){1,1}?)", "){2,2}?)");
+        let operands = format!("'{text}', '{pattern}'");
         format!("SELECT regexp_match({operands}), regexp_replace({operands}, '<\\&>', 'g')")
     }
 
