@@ -69,8 +69,8 @@ pub(crate) fn name_outer_columns(query: &mut ast::Query, lateral: bool) {
     }
 }
 
-/// Takes the tables' names from the columns of all branches of a set operation but the first: DataFusion calls
-/// some of them like those of the first one, and may find two of one name.
+/// Names the columns of all branches of a set operation but the first. DataFusion would give an
+/// unnamed expression the name from the first branch, which another column of its own may have.
 pub(crate) fn name_branches(body: &mut SetExpr, first: bool) {
     match body {
         SetExpr::SetOperation { left, right, .. } => {
@@ -87,13 +87,13 @@ pub(crate) fn name_branches(body: &mut SetExpr, first: bool) {
             });
             if positions {
                 name_branches(&mut query.body, false);
+            } else {
+                name_inner_columns(query);
             }
         }
         SetExpr::Select(select) if !first => {
             for (position, item) in select.projection.iter_mut().enumerate() {
-                if let SelectItem::UnnamedExpr(expr) = item
-                    && is_column(expr)
-                {
+                if let SelectItem::UnnamedExpr(expr) = item {
                     let alias = Ident::with_quote('"', format!("{MARK}{position}"));
                     *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
                 }

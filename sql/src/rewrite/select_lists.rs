@@ -1,7 +1,7 @@
-//! Gives unique names to the output columns of set operations' branches and of joins with USING.
+//! Gives unique names to the output columns of subqueries, of set operations' branches and of joins with USING.
 //!
 //! SQL allows two output columns of one name. DataFusion refuses them unless their tables tell them apart,
-//! and neither a set operation's column nor a [merged column](super::join_using) has a table.
+//! and no alias, column of a set operation or [merged column](super::join_using) has a table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -17,7 +17,7 @@ use super::dialect::by_number;
 use super::join_using::{self, Merged, first_column, merges};
 use super::output_names::beside;
 use super::sort_keys;
-use super::whole_rows::Records;
+use super::whole_rows::{Records, wildcard_table};
 
 /// Where a query stands in its statement.
 #[derive(Clone, Copy, PartialEq)]
@@ -52,16 +52,17 @@ pub(super) fn rewrite(
 ) -> ControlFlow<SqlError, Deferred> {
     let mut deferred = Deferred::new();
     let is_select = matches!(*query.body, SetExpr::Select(_));
-    if !is_select || position == Position::Branch || has_merged_output(&mut query.body) {
+    let needs_unique = needs_unique_names(records, &query.body, position);
+    if !is_select || needs_unique || has_merged_output(&mut query.body) {
         sort_keys::to_positions(records, query);
     }
     if let SetExpr::Select(select) = query.body.as_mut() {
         sort_keys::to_expressions(records, select, query.order_by.as_mut());
-        let merged = rewrite_select(records, select, position, may_rename)?;
+        let merged = rewrite_select(records, select, position, may_rename, needs_unique)?;
         if let Some(merged) = &merged {
             sort_keys::to_merged_columns(select, query.order_by.as_mut(), merged);
         }
-        if merged.is_some() || position == Position::Branch {
+        if merged.is_some() || needs_unique {
             // The columns of `*` have positions now.
             by_number(query)?;
         }
@@ -80,6 +81,7 @@ pub(super) fn rewrite(
     };
     let mut branches = vec![(query.body.as_mut(), may_rename)];
     while let Some((branch, may_rename)) = branches.pop() {
+        let needs_unique = needs_unique_names(records, branch, position);
         match branch {
             // Only the first branch names the output columns.
             SetExpr::SetOperation { left, right, .. } => {
@@ -87,7 +89,7 @@ pub(super) fn rewrite(
             }
             SetExpr::Select(select) => {
                 sort_keys::to_expressions(records, select, None);
-                rewrite_select(records, select, position, may_rename)?;
+                rewrite_select(records, select, position, may_rename, needs_unique)?;
             }
             SetExpr::Query(inner) => {
                 deferred.insert(std::ptr::from_ref::<Query>(inner).addr(), (position, may_rename));
@@ -98,15 +100,41 @@ pub(super) fn rewrite(
     ControlFlow::Continue(deferred)
 }
 
+/// Whether table names may not suffice to tell a query's columns apart. The aliases of the outermost
+/// query are unique already.
+fn needs_unique_names(records: &Records<'_>, body: &SetExpr, position: Position) -> bool {
+    if position == Position::Branch {
+        return true;
+    }
+    let SetExpr::Select(select) = body else { return false };
+    let has_alias =
+        select.projection.iter().any(|it| matches!(it, SelectItem::ExprWithAlias { .. }));
+    (position == Position::Subquery && has_alias || has_overlapping_wildcards(select))
+        && without_repeated_names(records, select).is_some()
+}
+
+/// Whether two wildcards may stand for the columns of one table.
+fn has_overlapping_wildcards(select: &Select) -> bool {
+    let tables = select.projection.iter().filter_map(|item| match item {
+        SelectItem::Wildcard(_) => Some(None),
+        SelectItem::QualifiedWildcard(table, _) => Some(wildcard_table(select, table)),
+        _ => None,
+    });
+    let tables: Vec<_> = tables.collect();
+    let is_repeated = |at: usize| tables[..at].contains(&tables[at]);
+    tables.len() > 1 && (tables.contains(&None) || (1..tables.len()).any(is_repeated))
+}
+
 fn rewrite_select<'r, 's>(
     records: &'r Records<'s>,
     select: &mut Select,
     position: Position,
     may_rename: bool,
+    needs_unique: bool,
 ) -> ControlFlow<SqlError, Option<Merged<'r, 's>>> {
     let merged = join_using::write_out(records, select)
         .map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
-    if (merged.is_some() || position == Position::Branch)
+    if (merged.is_some() || needs_unique)
         && let Some(items) = without_repeated_names(records, select)
     {
         select.projection = items;

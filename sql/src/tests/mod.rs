@@ -14,6 +14,7 @@ mod indexes;
 mod interleave;
 mod joins;
 mod limits;
+mod output_names;
 mod queries;
 mod routine_costs;
 mod sessions;

@@ -224,6 +224,9 @@ impl VisitorMut for Expressions {
         in_array(expr);
         separate_field(expr);
         quote_field(expr);
+        if let Expr::Exists { subquery, .. } = expr {
+            name_inner_columns(subquery);
+        }
         ControlFlow::Continue(())
     }
 
