@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, GroupByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
-    Visit,
+    Distinct, Expr, GroupByExpr, OrderBy, OrderByKind, Select, SelectItem, TableFactor, Visit,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::visit_expressions;
@@ -24,14 +23,8 @@ pub(crate) fn factors(select: &Select) -> impl Iterator<Item = &TableFactor> {
     })
 }
 
-/// Renames the aliases of a query that hide a column which ORDER BY or HAVING names. `columns` is
-/// asked for the columns in scope only if an alias could hide one. Returns whether any was renamed.
-pub(super) fn unhide(query: &mut Query, columns: impl FnOnce(&Select) -> BTreeSet<String>) -> bool {
-    let SetExpr::Select(select) = query.body.as_mut() else { return false };
-    let mut keys: Vec<&mut Expr> = match query.order_by.as_mut().map(|order| &mut order.kind) {
-        Some(OrderByKind::Expressions(order)) => order.iter_mut().map(|by| &mut by.expr).collect(),
-        _ => Vec::new(),
-    };
+/// The aliases whose names occur where they mean a column, if FROM or an outer query has one.
+pub(super) fn possibly_hiding(select: &Select, order_by: Option<&OrderBy>) -> BTreeSet<String> {
     let mut used = BTreeSet::new();
     add_names(&select.having, &mut used);
     // Below a set-returning function, DataFusion keeps the input columns beside the outputs.
@@ -40,17 +33,32 @@ pub(super) fn unhide(query: &mut Query, columns: impl FnOnce(&Select) -> BTreeSe
     {
         add_names(&select.projection, &mut used);
     }
-    for key in keys.iter().filter(|key| !matches!(key, Expr::Identifier(_))) {
-        add_names(&**key, &mut used);
+    if let Some(OrderByKind::Expressions(keys)) = order_by.map(|order| &order.kind) {
+        for key in keys.iter().filter(|key| !matches!(key.expr, Expr::Identifier(_))) {
+            add_names(&key.expr, &mut used);
+        }
     }
-    let mut hiding: BTreeSet<String> = select.projection.iter().filter_map(alias_of).collect();
-    hiding.retain(|name| used.contains(name));
+    select.projection.iter().filter_map(alias_of).filter(|name| used.contains(name)).collect()
+}
+
+/// Renames the aliases of a SELECT that hide a column which ORDER BY or HAVING names. `columns` is
+/// asked for the columns in scope only if an alias could hide one. Returns whether any was renamed.
+pub(super) fn unhide(
+    select: &mut Select,
+    order_by: Option<&mut OrderBy>,
+    columns: impl FnOnce(&Select) -> BTreeSet<String>,
+) -> bool {
+    let mut hiding = possibly_hiding(select, order_by.as_deref());
     if hiding.is_empty() {
         return false;
     }
     let columns = columns(select);
     hiding.retain(|name| columns.contains(name));
-    let Select { projection, distinct, .. } = select.as_mut();
+    let mut keys: Vec<&mut Expr> = match order_by.map(|order| &mut order.kind) {
+        Some(OrderByKind::Expressions(order)) => order.iter_mut().map(|by| &mut by.expr).collect(),
+        _ => Vec::new(),
+    };
+    let Select { projection, distinct, .. } = select;
     if let Some(Distinct::On(on)) = distinct {
         keys.extend(on);
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, GroupByExpr, Ident, Query, Select, SelectItem, SetExpr,
+    Distinct, Expr, GroupByExpr, Ident, OrderBy, Query, Select, SelectItem, SetExpr,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::WalkMut;
@@ -16,8 +16,8 @@ use meridian_sql_types::SqlError;
 use super::dialect::by_number;
 use super::join_using::{self, Merged, first_column, merges};
 use super::output_names::beside;
-use super::sort_keys;
 use super::whole_rows::{Records, wildcard_table};
+use super::{aliases, sort_keys};
 
 /// Where a query stands in its statement.
 #[derive(Clone, Copy, PartialEq)]
@@ -33,11 +33,28 @@ pub(super) enum Position {
 pub(super) type Deferred = BTreeMap<usize, (Position, bool)>;
 
 /// Whether the SELECT that names the output columns of a query has USING or NATURAL.
-pub(super) fn has_merged_output(body: &mut SetExpr) -> bool {
+fn has_merged_output(body: &mut SetExpr) -> bool {
     match body {
         SetExpr::Select(select) => select.from.iter_mut().any(merges),
         SetExpr::Query(query) => has_merged_output(&mut query.body),
         SetExpr::SetOperation { left, .. } => has_merged_output(left),
+        _ => false,
+    }
+}
+
+/// Whether [`rewrite`] should rename output columns of a query. Whatever refers to them must then use
+/// positions, or names of its own.
+pub(super) fn renames_output(body: &mut SetExpr) -> bool {
+    let is_select = matches!(body, SetExpr::Select(_));
+    has_merged_output(body) || !is_select && first_branch_may_hide(body, None)
+}
+
+/// Whether an alias of the first branch may [hide a column](aliases).
+fn first_branch_may_hide(body: &SetExpr, order_by: Option<&OrderBy>) -> bool {
+    match body {
+        SetExpr::Select(select) => !aliases::possibly_hiding(select, order_by).is_empty(),
+        SetExpr::Query(query) => first_branch_may_hide(&query.body, query.order_by.as_ref()),
+        SetExpr::SetOperation { left, .. } => first_branch_may_hide(left, None),
         _ => false,
     }
 }
@@ -71,7 +88,7 @@ pub(super) fn rewrite(
         }
         return ControlFlow::Continue(deferred);
     }
-    let may_rename = may_rename && has_merged_output(&mut query.body);
+    let may_rename = may_rename && renames_output(&mut query.body);
     let may_rename = sort_keys::of_set_operation(records, query, may_rename)? && may_rename;
     let is_set_operation = matches!(*query.body, SetExpr::SetOperation { .. });
     let position = if is_set_operation || position == Position::Branch {
@@ -81,6 +98,9 @@ pub(super) fn rewrite(
     };
     let mut branches = vec![(query.body.as_mut(), may_rename)];
     while let Some((branch, may_rename)) = branches.pop() {
+        if may_rename && let SetExpr::Select(select) = branch {
+            records.unhide_in(select, None, true);
+        }
         let needs_unique = needs_unique_names(records, branch, position);
         match branch {
             // Only the first branch names the output columns.

@@ -11,9 +11,9 @@ use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, CaseWhen, Cte, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, JoinOperator, ObjectName, ObjectNamePart, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind as Wildcard, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, TableWithJoins, Value, Visitor, VisitorMut,
+    FunctionArguments, Ident, JoinOperator, ObjectName, ObjectNamePart, OrderBy, Query, Select,
+    SelectItem, SelectItemQualifiedWildcardKind as Wildcard, SetExpr, TableAlias,
+    TableAliasColumnDef, TableFactor, TableWithJoins, Value, Visitor, VisitorMut,
 };
 use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::walk::{Walk, WalkMut};
@@ -22,7 +22,7 @@ use meridian_sql_types::SqlError;
 
 use super::dialect::name_fields;
 use super::output_names::{beside, shown};
-use super::select_lists::{self, Position, has_merged_output};
+use super::select_lists::{self, Position, renames_output};
 use super::with_scope::{Definition, WithScope};
 use super::{Resolver, aliases, ambiguity, join_using};
 
@@ -62,8 +62,8 @@ impl VisitorMut for Records<'_> {
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             let definition = self.definition(table, true);
             if let Some(columns) = &definition.columns {
-                let renamed = self.unhide(&mut table.query, false)
-                    || has_merged_output(&mut table.query.body);
+                let renamed =
+                    self.unhide(&mut table.query, false) || renames_output(&mut table.query.body);
                 complete(&mut table.alias, columns, renamed);
             }
             self.queries.define(definition);
@@ -76,6 +76,9 @@ impl VisitorMut for Records<'_> {
         let position = if outermost { Position::Outermost } else { Position::Subquery };
         let as_branch = self.branches.remove(&std::ptr::from_ref::<Query>(query).addr());
         let (position, may_rename) = as_branch.unwrap_or((position, may_rename));
+        if as_branch.is_some() && may_rename {
+            self.unhide(query, true);
+        }
         let deferred = select_lists::rewrite(self, query, position, may_rename)?;
         self.branches.extend(deferred);
         ControlFlow::Continue(())
@@ -93,7 +96,7 @@ impl VisitorMut for Records<'_> {
         {
             let renamed = match factor {
                 TableFactor::Derived { subquery, .. } => {
-                    self.unhide(subquery, false) || has_merged_output(&mut subquery.body)
+                    self.unhide(subquery, false) || renames_output(&mut subquery.body)
                 }
                 _ => false,
             };
@@ -223,9 +226,11 @@ pub(super) fn renamed(columns: Columns, alias: Option<&TableAlias>) -> Columns {
         |(at, column): (usize, Ident)| given.get(at).map_or(column, |given| given.name.clone());
     let mut taken = BTreeSet::new();
     // DataFusion would add a visible suffix to a name that is repeated.
-    let unique = |(at, name): (usize, Ident)| match taken.insert(fold(&name)) {
-        true => name,
-        false => Ident::with_quote('"', format!("{}{at}", beside(&name).value)),
+    let unique = |(at, mut name): (usize, Ident)| {
+        while !taken.insert(fold(&name)) {
+            name = Ident::with_quote('"', format!("{}{at}", beside(&name).value));
+        }
+        name
     };
     columns.into_iter().enumerate().map(name).enumerate().map(unique).collect()
 }
@@ -265,7 +270,17 @@ impl<'s> Records<'s> {
 
     /// See [`unhide`](super::aliases::unhide). A `correlated` query also sees the columns of those around it.
     fn unhide(&self, query: &mut Query, correlated: bool) -> bool {
-        aliases::unhide(query, |select| {
+        let SetExpr::Select(select) = query.body.as_mut() else { return false };
+        self.unhide_in(select, query.order_by.as_mut(), correlated)
+    }
+
+    pub(super) fn unhide_in(
+        &self,
+        select: &mut Select,
+        order_by: Option<&mut OrderBy>,
+        correlated: bool,
+    ) -> bool {
+        aliases::unhide(select, order_by, |select| {
             let outer = self.around.iter().flatten().filter(|_| correlated);
             let columns = aliases::factors(select).chain(outer).filter_map(|it| self.columns(it));
             columns.flatten().map(|name| fold(&name)).collect()

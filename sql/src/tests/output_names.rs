@@ -16,8 +16,9 @@ const ITEMS: [(&str, &str); 9] = [
 ];
 
 /// Queries that return the row of `{select}`. `{empty}` has the same width, and no rows.
-const PLACES: [&str; 6] = [
+const PLACES: [&str; 7] = [
     "{select}",
+    "SELECT * FROM (SELECT * FROM ({select}) s) r",
     "SELECT * FROM ({select}) s",
     "SELECT s.* FROM ({select} ORDER BY x.a LIMIT 1) s",
     "WITH w AS ({select}) SELECT * FROM w",
@@ -55,6 +56,8 @@ fn a_name_that_an_alias_shares_with_a_wildcard_is_ambiguous() {
         b.ok("CREATE TABLE t (k int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 2)").await;
         let output = b.run("SELECT * FROM (SELECT a AS k, * FROM t) s").await;
         assert_eq!(output, "[k|k|a]\n2|1|2");
+        let nested = "SELECT * FROM (SELECT 5 AS k, * FROM (SELECT a AS k, * FROM t) s) r";
+        assert_eq!(b.run(nested).await, "[k|k|k|a]\n5|2|1|2");
         for sql in [
             "SELECT k FROM (SELECT a AS k, * FROM t) s",
             "WITH w AS (SELECT *, a AS k FROM t) SELECT 1 FROM w WHERE w.k = 1",
@@ -63,5 +66,45 @@ fn a_name_that_an_alias_shares_with_a_wildcard_is_ambiguous() {
             let output = b.run(sql).await;
             assert!(output.contains("42702"), "{sql}: {output}");
         }
+    });
+}
+
+#[test]
+fn an_output_name_hides_no_column_in_any_branch() {
+    // Each returns 20 in a column `k`, and something else if the output column hides `t.k`.
+    let selects = [
+        "(SELECT a AS k FROM t ORDER BY -k LIMIT 1)",
+        "(SELECT a AS k FROM t ORDER BY t.k DESC LIMIT 1)",
+        "(SELECT (k * 10)::bigint AS k FROM t GROUP BY t.k ORDER BY max(k) DESC LIMIT 1)",
+        "(SELECT k[1] FROM (SELECT ARRAY[a, -k] AS k FROM t) u ORDER BY k[2] LIMIT 1)",
+        "(SELECT min(a) AS k FROM t GROUP BY k HAVING k = 2)",
+        "SELECT min(a) AS k FROM t GROUP BY k HAVING k = 2",
+    ];
+    let places = [
+        "({select})",
+        "{select} UNION ALL {empty}",
+        "{select} UNION ALL {empty} ORDER BY k",
+        "{empty} UNION ALL {select} ORDER BY k",
+        "{empty} UNION ALL ({select} UNION ALL {empty})",
+        "({select} UNION ALL {empty} ORDER BY k) UNION {empty} ORDER BY k",
+        "SELECT s.k FROM ({select} UNION ALL {empty}) s",
+        "SELECT s.k FROM (({select})) s",
+        "WITH w AS ({select} EXCEPT {empty}) SELECT k FROM w",
+        "SELECT ({empty} UNION {select}) AS k",
+        "SELECT ({select} UNION {empty}) AS k",
+    ];
+    with_bench(|mut b| async move {
+        b.ok("CREATE TABLE t (k int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 30), (2, 20)")
+            .await;
+        let mut wrong = Vec::new();
+        for (select, place) in selects.iter().flat_map(|select| places.map(|it| (select, it))) {
+            let empty = "SELECT k FROM t WHERE k = 0";
+            let sql = place.replace("{select}", select).replace("{empty}", empty);
+            let output = b.run(&sql).await;
+            if output != "[k]\n20" {
+                wrong.push(format!("{sql}: {output}"));
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     });
 }
