@@ -31,6 +31,7 @@ struct Level {
     hidden: Vec<Definition>,
     /// The positions of its own definitions whose bodies the visitor has yet to enter.
     unvisited: Range<usize>,
+    is_recursive: bool,
 }
 
 impl WithScope {
@@ -38,11 +39,16 @@ impl WithScope {
     /// Returns whether the query is the body of a WITH query whose columns are known.
     pub(super) fn enter(&mut self, with: Option<&With>) -> bool {
         let position = self.levels.last_mut().and_then(|outer| outer.unvisited.next());
-        let inherited = position.unwrap_or(self.visible.len());
-        let count = with.filter(|it| !it.recursive).map_or(0, |it| it.cte_tables.len());
-        let hidden = self.visible.split_off(inherited);
-        let is_known = hidden.first().is_some_and(|it| it.columns.is_some());
-        self.levels.push(Level { inherited, hidden, unvisited: inherited..inherited + count });
+        let own = position.and_then(|position| self.visible.get(position));
+        let is_known = own.is_some_and(|it| it.columns.is_some());
+        let sees_all = self.levels.last().is_some_and(|outer| outer.is_recursive);
+        let inherited = position.filter(|_| !sees_all).unwrap_or(self.visible.len());
+        self.levels.push(Level {
+            inherited,
+            hidden: self.visible.split_off(inherited),
+            unvisited: inherited..inherited + with.map_or(0, |it| it.cte_tables.len()),
+            is_recursive: with.is_some_and(|it| it.recursive),
+        });
         is_known
     }
 

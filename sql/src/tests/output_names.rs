@@ -90,6 +90,9 @@ fn an_output_name_hides_no_column_in_any_branch() {
         "SELECT s.k FROM ({select} UNION ALL {empty}) s",
         "SELECT s.k FROM (({select})) s",
         "WITH w AS ({select} EXCEPT {empty}) SELECT k FROM w",
+        "WITH RECURSIVE w AS (({select})) SELECT k FROM w",
+        "WITH RECURSIVE w AS ({select} UNION {empty}) SELECT k FROM w",
+        "WITH RECURSIVE w AS ({select} UNION SELECT k FROM w) SELECT k FROM w",
         "SELECT ({empty} UNION {select}) AS k",
         "SELECT ({select} UNION {empty}) AS k",
     ];
