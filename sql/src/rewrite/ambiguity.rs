@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, Query, Select, SetExpr,
-    TableFactor, TableWithJoins,
+    BinaryOperator, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, OrderBy,
+    OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins,
 };
 use meridian_sql_parser::inspect::{has_subquery, visit_own_expressions};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::dialect::output_column;
+use super::join_using;
 use super::output_names::shown;
-use super::whole_rows::{Records, alias, renamed};
-use super::{aliases, join_using};
+use super::whole_rows::{Records, alias, renamed, wildcard_table};
 
 /// Where the values of an output column come from.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,33 +28,111 @@ enum Source {
 }
 
 /// Checks the SELECTs of one query level. Their wildcards must not be expanded yet.
-pub(super) fn check(records: &Records<'_>, body: &SetExpr) -> ControlFlow<SqlError> {
-    let mut open = vec![body];
-    while let Some(body) = open.pop() {
-        if let SetExpr::SetOperation { left, right, .. } = body {
-            open.extend([&**left, right]);
-        }
-        let SetExpr::Select(select) = body else { continue };
-        for (table, ambiguous) in aliases::factors(select).filter_map(|it| in_factor(records, it)) {
-            let check = |expr: &Expr| match column_of(expr, &table) {
-                Some(name) if ambiguous.contains(&name) => {
-                    let message = format!("column reference \"{name}\" is ambiguous");
-                    ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message))
-                }
-                _ => ControlFlow::Continue(()),
-            };
-            // In other clauses, a bare name may mean an output column or that of another table.
-            visit_own_expressions(&select.projection, check)?;
-            visit_own_expressions(&select.selection, check)?;
-            visit_own_expressions(&select.group_by, check)?;
-            visit_own_expressions(&select.having, check)?;
-            visit_own_expressions(select, |expr| match expr {
-                Expr::Identifier(_) => ControlFlow::Continue(()),
-                qualified => check(qualified),
-            })?;
+pub(super) fn check(records: &Records<'_>, query: &Query) -> ControlFlow<SqlError> {
+    let mut open = vec![(&*query.body, query.order_by.as_ref())];
+    while let Some((body, order_by)) = open.pop() {
+        match body {
+            SetExpr::SetOperation { left, right, .. } => {
+                open.extend([(&**left, None), (&**right, None)]);
+            }
+            SetExpr::Query(inner) if order_by.is_some() => open.push((&inner.body, order_by)),
+            SetExpr::Select(select) => check_select(records, select, order_by)?,
+            _ => {}
         }
     }
     ControlFlow::Continue(())
+}
+
+fn check_select(
+    records: &Records<'_>,
+    select: &Select,
+    order_by: Option<&OrderBy>,
+) -> ControlFlow<SqlError> {
+    for factor in flatten(&select.from).0 {
+        let Some((table, ambiguous)) = in_factor(records, factor) else { continue };
+        let check = |expr: &Expr| match column_of(expr, &table) {
+            Some(name) if ambiguous.contains(&name) => {
+                let message = format!("column reference \"{name}\" is ambiguous");
+                ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message))
+            }
+            _ => ControlFlow::Continue(()),
+        };
+        let check_qualified = |expr: &Expr| match expr {
+            Expr::Identifier(_) => ControlFlow::Continue(()),
+            qualified => check(qualified),
+        };
+        visit_own_expressions(&select.projection, check)?;
+        visit_own_expressions(&select.selection, check)?;
+        visit_own_expressions(&select.group_by, check)?;
+        visit_own_expressions(&select.having, check)?;
+        visit_own_expressions(&select.named_window, check)?;
+
+        // USING and NATURAL become conditions on qualified names. Their own errors are reported later.
+        let mut from = select.from.clone();
+        for joins in &mut from {
+            let _ = join_using::joined(records, joins);
+        }
+        visit_own_expressions(&from, check_qualified)?;
+        for join in select.from.iter().filter_map(|joins| joins_over(joins, factor)).flatten() {
+            visit_own_expressions(join, check)?;
+        }
+
+        for key in sort_keys(select, order_by) {
+            if !names_other_output(records, select, key, &table) {
+                visit_own_expressions(key, check)?;
+            }
+        }
+    }
+    ControlFlow::Continue(())
+}
+
+/// The joins whose conditions can see a FROM item, or `None` if the item is not among these tables.
+fn joins_over<'q>(tables: &'q TableWithJoins, item: &TableFactor) -> Option<Vec<&'q JoinOperator>> {
+    let factors = [&tables.relation].into_iter().chain(tables.joins.iter().map(|it| &it.relation));
+    factors.enumerate().find_map(|(position, factor)| {
+        let mut joins = match factor {
+            _ if std::ptr::eq(factor, item) => Vec::new(),
+            TableFactor::NestedJoin { table_with_joins, alias: None } => {
+                joins_over(table_with_joins, item)?
+            }
+            _ => return None,
+        };
+        joins.extend(tables.joins[position.saturating_sub(1)..].iter().map(|it| &it.join_operator));
+        Some(joins)
+    })
+}
+
+/// The keys of ORDER BY and DISTINCT ON.
+fn sort_keys<'q>(select: &'q Select, order_by: Option<&'q OrderBy>) -> Vec<&'q Expr> {
+    let mut keys = Vec::new();
+    if let Some(OrderByKind::Expressions(order)) = order_by.map(|it| &it.kind) {
+        keys.extend(order.iter().map(|it| &it.expr));
+    }
+    if let Some(Distinct::On(on)) = &select.distinct {
+        keys.extend(on);
+    }
+    keys
+}
+
+/// Whether a sort key may be the bare name of an output column, and no wildcard selects from `table`.
+fn names_other_output(records: &Records<'_>, select: &Select, key: &Expr, table: &Ident) -> bool {
+    let name = match key {
+        Expr::Identifier(name) => fold(name),
+        Expr::Nested(inner) => return names_other_output(records, select, inner, table),
+        _ => return false,
+    };
+    let selects_table = |item: &SelectItem| match item {
+        SelectItem::Wildcard(_) => true,
+        SelectItem::QualifiedWildcard(name, _) => {
+            wildcard_table(select, name).and_then(alias).is_some_and(|it| fold(&it) == fold(table))
+        }
+        _ => false,
+    };
+    let has_name = |item: &SelectItem| {
+        let columns = records.of_item(select, item);
+        columns.is_none_or(|columns| columns.iter().any(|it| shown(&fold(it)) == name))
+    };
+    !select.projection.iter().any(selects_table) && select.projection.iter().any(has_name)
 }
 
 /// The name of the column, if an expression may refer to one of this table.

@@ -68,7 +68,7 @@ impl VisitorMut for Records<'_> {
             }
             self.queries.define(definition);
         }
-        ambiguity::check(self, &query.body)?;
+        ambiguity::check(self, query)?;
         let outermost = std::mem::take(&mut self.outermost);
         if outermost {
             self.unhide(query, false);
@@ -363,7 +363,7 @@ impl<'s> Records<'s> {
         }
     }
 
-    fn of_item(&self, select: &Select, item: &SelectItem) -> Option<Columns> {
+    pub(super) fn of_item(&self, select: &Select, item: &SelectItem) -> Option<Columns> {
         match item {
             SelectItem::UnnamedExpr(expr) => {
                 Some(vec![Ident::with_quote('"', name_of(join_using::first_column(expr), 0)?)])
