@@ -109,7 +109,7 @@ fn returns_groups(aggregate: &AggregateExec) -> bool {
 }
 
 /// The window functions that an operator computes.
-fn window_calls(plan: &Arc<dyn ExecutionPlan>) -> &[Arc<dyn WindowExpr>] {
+pub(super) fn window_calls(plan: &Arc<dyn ExecutionPlan>) -> &[Arc<dyn WindowExpr>] {
     let bounded = plan.downcast_ref().map(BoundedWindowAggExec::window_expr);
     bounded.or_else(|| plan.downcast_ref().map(WindowAggExec::window_expr)).unwrap_or_default()
 }

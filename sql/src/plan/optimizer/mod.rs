@@ -32,6 +32,7 @@ mod single_row_joins;
 mod union_order;
 mod unused_columns;
 mod volatile_filters;
+mod window_inputs;
 
 use std::sync::Arc;
 
@@ -111,7 +112,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(dynamic_filters::OnlyInScans),
         Arc::new(physical::sanity_checker::SanityCheckPlan::new()),
         Arc::new(FirstByIndex),
-        Arc::new(CheckedArithmetic),
+        Arc::new(window_inputs::KeepWindowInputs(CheckedArithmetic)),
         Arc::new(JoinBounds),
         Arc::new(DividedAggregates),
     ]

@@ -195,7 +195,14 @@ impl Author<'_> {
     fn one_value(&mut self) -> String {
         let from = self.table();
         let column = self.column("int").unwrap_or_default();
-        let rows = format!("{from} WHERE {column} = {}", self.chance.below(3));
+        let (value, alias) = (self.chance.below(3), format!("s{}", self.names));
+        let rows = match self.chance.below(3) {
+            // The limit keeps the conditions out of the scan, and one of them is evaluated lazily.
+            0 => format!(
+                "(SELECT * FROM {from} LIMIT 9999) AS {alias} WHERE {column} = {value} AND k % 7 > 0"
+            ),
+            _ => format!("{from} WHERE {column} = {value}"),
+        };
         self.chance.pick(ONE_VALUE).replace('#', &rows).replace('@', &column)
     }
 
