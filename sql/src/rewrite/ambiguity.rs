@@ -48,35 +48,13 @@ fn check_select(
     select: &Select,
     order_by: Option<&OrderBy>,
 ) -> ControlFlow<SqlError> {
-    for factor in flatten(&select.from).0 {
-        let Some((table, ambiguous)) = in_factor(records, factor) else { continue };
-        let check = |expr: &Expr| match column_of(expr, &table) {
-            Some(name) if ambiguous.contains(&name) => {
-                let message = format!("column reference \"{name}\" is ambiguous");
-                ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message))
-            }
-            _ => ControlFlow::Continue(()),
-        };
-        let check_qualified = |expr: &Expr| match expr {
-            Expr::Identifier(_) => ControlFlow::Continue(()),
-            qualified => check(qualified),
-        };
+    for (table, ambiguous) in check_from(records, &select.from)? {
+        let check = |expr: &Expr| refuse(expr, &table, &ambiguous);
         visit_own_expressions(&select.projection, check)?;
         visit_own_expressions(&select.selection, check)?;
         visit_own_expressions(&select.group_by, check)?;
         visit_own_expressions(&select.having, check)?;
         visit_own_expressions(&select.named_window, check)?;
-
-        // USING and NATURAL become conditions on qualified names. Their own errors are reported later.
-        let mut from = select.from.clone();
-        for joins in &mut from {
-            let _ = join_using::joined(records, joins);
-        }
-        visit_own_expressions(&from, check_qualified)?;
-        for join in select.from.iter().filter_map(|joins| joins_over(joins, factor)).flatten() {
-            visit_own_expressions(join, check)?;
-        }
-
         for key in sort_keys(select, order_by) {
             if !names_other_output(records, select, key, &table) {
                 visit_own_expressions(key, check)?;
@@ -84,6 +62,50 @@ fn check_select(
         }
     }
     ControlFlow::Continue(())
+}
+
+/// Checks the expressions in FROM. Returns the aliases of its items that have ambiguous names, with these.
+fn check_from(
+    records: &Records<'_>,
+    from: &[TableWithJoins],
+) -> ControlFlow<SqlError, Vec<(Ident, BTreeSet<String>)>> {
+    let (factors, mut found) = (flatten(from).0, Vec::new());
+    for (position, factor) in factors.iter().enumerate() {
+        if let TableFactor::NestedJoin { table_with_joins, .. } = factor {
+            check_from(records, std::slice::from_ref(table_with_joins))?;
+        }
+        let Some((table, ambiguous)) = in_factor(records, factor) else { continue };
+        let check = |expr: &Expr| refuse(expr, &table, &ambiguous);
+        // USING and NATURAL become conditions on qualified names. Their own errors are reported later.
+        let mut written = from.to_vec();
+        for tables in &mut written {
+            let _ = join_using::joined(records, tables);
+        }
+        let item = flatten(&written).0[position];
+        for join in written.iter().filter_map(|tables| joins_over(tables, item)).flatten() {
+            visit_own_expressions(join, check)?;
+        }
+        // In the arguments of a function, a bare name may belong to an outer query.
+        for other in factors.iter().filter(|it| !matches!(it, TableFactor::NestedJoin { .. })) {
+            visit_own_expressions(*other, |expr| match expr {
+                Expr::Identifier(_) => ControlFlow::Continue(()),
+                qualified => check(qualified),
+            })?;
+        }
+        found.push((table, ambiguous));
+    }
+    ControlFlow::Continue(found)
+}
+
+/// Fails if an expression may refer to one of the ambiguous names of a table.
+fn refuse(expr: &Expr, table: &Ident, ambiguous: &BTreeSet<String>) -> ControlFlow<SqlError> {
+    match column_of(expr, table) {
+        Some(name) if ambiguous.contains(&name) => {
+            let message = format!("column reference \"{name}\" is ambiguous");
+            ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message))
+        }
+        _ => ControlFlow::Continue(()),
+    }
 }
 
 /// The joins whose conditions can see a FROM item, or `None` if the item is not among these tables.
