@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 pub(crate) mod cursors;
+pub(crate) mod known_properties;
 pub(crate) mod memory;
 pub(crate) mod recursion;
 pub(crate) mod rows;

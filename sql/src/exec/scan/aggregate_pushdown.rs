@@ -1,12 +1,10 @@
 //! An optimizer rule that pushes the first phase of an aggregate down to the tablets.
 
-use std::fmt;
 use std::sync::Arc;
 
+use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
-use datafusion::common::{Result, internal_err};
-use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::Volatility;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -14,10 +12,11 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
+use datafusion::physical_plan::{ExecutionPlan, PlanProperties};
 
 use super::extremes::Extremes;
 use super::operator::ScanExec;
+use crate::exec::known_properties::KnownPropertiesExec;
 use crate::tablets::fragment::partial_aggregate::Partial;
 use crate::tree::Tree;
 
@@ -117,56 +116,5 @@ fn divided(
         return Ok(Some(sorted));
     }
     let properties = PlanProperties::clone(sorted.properties()).with_eq_properties(known.clone());
-    Ok(Some(Arc::new(GroupsExec { input: sorted, properties: Arc::new(properties) })))
-}
-
-/// The rows of a divided aggregate, with the constant columns, equal columns and orders of the undivided
-/// one. The operators above were planned with those, and a window operator fails without them.
-#[derive(Debug)]
-struct GroupsExec {
-    input: Arc<dyn ExecutionPlan>,
-    properties: Arc<PlanProperties>,
-}
-
-impl DisplayAs for GroupsExec {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl ExecutionPlan for GroupsExec {
-    fn name(&self) -> &'static str {
-        "GroupsExec"
-    }
-
-    fn properties(&self) -> &Arc<PlanProperties> {
-        &self.properties
-    }
-
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        vec![&self.input]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
-    }
-
-    fn with_new_children(
-        self: Arc<Self>,
-        mut inputs: Vec<Arc<dyn ExecutionPlan>>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let Some(input) = inputs.pop() else { return internal_err!("no input") };
-        Ok(Arc::new(Self { input, properties: Arc::clone(&self.properties) }))
-    }
-
-    fn execute(
-        &self,
-        partition: usize,
-        context: Arc<TaskContext>,
-    ) -> Result<SendableRecordBatchStream> {
-        self.input.execute(partition, context)
-    }
+    Ok(Some(Arc::new(KnownPropertiesExec { input: sorted, properties: Arc::new(properties) })))
 }

@@ -4,20 +4,18 @@
 //! key. The window operator derives that again when it is executed. It would fail if the filter's
 //! condition had meanwhile been replaced by an equivalent one that DataFusion cannot analyze.
 
-use std::fmt;
 use std::sync::Arc;
 
+use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
-use datafusion::common::{Result, internal_err};
-use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_expr::PhysicalExpr;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::windows::get_ordered_partition_by_indices;
-use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 
 use super::aggregate_properties::window_calls;
+use crate::exec::known_properties::KnownPropertiesExec;
 use crate::tree::Tree;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -48,68 +46,22 @@ fn wrap_input(plan: Plan) -> Result<Transformed<Plan>> {
     }
     plan.rewrite_children(|input| {
         let properties = Arc::clone(input.properties());
-        Ok(Transformed::yes(Arc::new(PresortedExec { input, properties }) as _))
+        Ok(Transformed::yes(Arc::new(KnownPropertiesExec { input, properties }) as _))
     })
 }
 
 /// Removes the wrapper if its input still shows that it is sorted by all partition keys.
 fn unwrap_input(plan: Plan) -> Result<Transformed<Plan>> {
-    let wrapper = plan.children().first().and_then(|it| it.downcast_ref::<PresortedExec>());
-    let (Some(PresortedExec { input, .. }), Some(call)) = (wrapper, window_calls(&plan).first())
+    let wrapper = plan.children().first().and_then(|it| it.downcast_ref::<KnownPropertiesExec>());
+    let (Some(KnownPropertiesExec { input, .. }), Some(call)) =
+        (wrapper, window_calls(&plan).first())
     else {
         return Ok(Transformed::no(plan));
     };
     let keys = call.partition_by();
-    if get_ordered_partition_by_indices(keys, input)?.len() < keys.len() {
+    if keys.is_empty() || get_ordered_partition_by_indices(keys, input)?.len() < keys.len() {
         return Ok(Transformed::no(plan));
     }
     let inputs = vec![Arc::clone(input)];
     replace_children_if_necessary(plan, inputs).map(Transformed::yes)
-}
-
-/// The rows of its input, with the properties that the input had when it was wrapped.
-#[derive(Debug)]
-struct PresortedExec {
-    input: Plan,
-    properties: Arc<PlanProperties>,
-}
-
-impl DisplayAs for PresortedExec {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl ExecutionPlan for PresortedExec {
-    fn name(&self) -> &'static str {
-        "PresortedExec"
-    }
-
-    fn properties(&self) -> &Arc<PlanProperties> {
-        &self.properties
-    }
-
-    fn children(&self) -> Vec<&Plan> {
-        vec![&self.input]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
-    }
-
-    fn with_new_children(self: Arc<Self>, mut inputs: Vec<Plan>) -> Result<Plan> {
-        let Some(input) = inputs.pop() else { return internal_err!("no input") };
-        Ok(Arc::new(Self { input, properties: Arc::clone(&self.properties) }))
-    }
-
-    fn execute(
-        &self,
-        partition: usize,
-        context: Arc<TaskContext>,
-    ) -> Result<SendableRecordBatchStream> {
-        self.input.execute(partition, context)
-    }
 }
