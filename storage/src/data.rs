@@ -44,6 +44,7 @@ mod insertion;
 mod memtable;
 mod merge;
 mod rowkey;
+mod run;
 mod scan;
 mod scratch;
 mod small_key;

@@ -1,7 +1,5 @@
 //! A group of changes that is applied as one.
 
-use std::ops::Range;
-
 use meridian_truetime::Timestamp;
 use redb::WriteTransaction;
 
@@ -9,8 +7,10 @@ use super::RECORDS;
 use super::deleted::DeletedSpans;
 use super::estimate::{Sizes, weight};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
-use super::rowkey::{append, split};
-use super::tables::Tables;
+use super::rowkey::split;
+use super::run::{FRAMING, Run};
+use super::stored_value::StoredValue;
+use super::tables::{Tables, put_in_gap};
 use crate::compaction::count_removed;
 use crate::error::StorageError;
 use crate::range::KeyRange;
@@ -27,31 +27,16 @@ pub struct WriteBatch {
 
 #[derive(Clone, Debug)]
 enum Change {
-    Put(Version),
+    Put(Run),
     PutRecord { name: Vec<u8>, value: Vec<u8> },
     DeleteRecord { name: Vec<u8> },
     ClearRange(KeyRange),
     CollectGarbage { range: KeyRange, horizon: Timestamp },
 }
 
-/// Where a version is in the buffer of its batch.
-#[derive(Clone, Debug)]
-struct Version {
-    position: Range<usize>,
-    /// The value follows the position. `None` for a tombstone.
-    value_end: Option<usize>,
-}
-
-impl Version {
-    /// Its [position](super::rowkey) and its value.
-    fn read<'b>(&self, buffer: &'b [u8]) -> (&'b [u8], Option<&'b [u8]>) {
-        (&buffer[self.position.clone()], self.value_end.map(|end| &buffer[self.position.end..end]))
-    }
-}
-
 impl Change {
-    fn version(&self) -> Option<&Version> {
-        if let Self::Put(version) = self { Some(version) } else { None }
+    fn run(&self) -> Option<&Run> {
+        if let Self::Put(run) = self { Some(run) } else { None }
     }
 }
 
@@ -71,7 +56,7 @@ impl WriteBatch {
     /// How many changes there are.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.changes.len()
+        self.changes.iter().map(|change| change.run().map_or(1, Run::count)).sum()
     }
 
     /// Adds a version of a row; `None` is a tombstone. A version of the same timestamp is replaced.
@@ -81,19 +66,17 @@ impl WriteBatch {
 
     /// As [`Self::put`], for a borrowed key and value.
     pub fn put_slice(&mut self, key: &[u8], ts: Timestamp, value: Option<&[u8]>) {
-        let start = self.buffer.len();
-        append(&mut self.buffer, key, ts);
-        let position = start..self.buffer.len();
-        self.buffer.extend_from_slice(value.unwrap_or_default());
-        self.changes
-            .push(Change::Put(Version { position, value_end: value.map(|_| self.buffer.len()) }));
+        if let Some(Change::Put(run)) = self.changes.last_mut() {
+            return run.push(&mut self.buffer, (key, ts), value);
+        }
+        let mut run = Run::new(&self.buffer);
+        run.push(&mut self.buffer, (key, ts), value);
+        self.changes.push(Change::Put(run));
     }
 
     /// Makes room for so many more versions, whose keys and values have `bytes` together.
     pub fn reserve(&mut self, versions: usize, bytes: usize) {
-        // The records of a log entry follow its versions.
-        self.changes.reserve(versions + 4);
-        self.buffer.reserve(bytes + versions * size_of::<Timestamp>());
+        self.buffer.reserve(bytes + versions * (size_of::<Timestamp>() + FRAMING));
     }
 
     /// Stores a record in place of what was there.
@@ -133,43 +116,59 @@ impl WriteBatch {
         self.failure.as_ref()
     }
 
+    fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.changes.iter().filter_map(Change::run)
+    }
+
+    /// The positions and rows of a run's versions.
+    fn read(&self, run: &Run) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> + use<'_> {
+        run.encoded(&self.buffer).map(|(position, it)| (position, StoredValue::decode(it).row))
+    }
+
     /// The keys and timestamps of the versions that it adds.
     pub(super) fn versions(&self) -> impl Iterator<Item = (&[u8], Timestamp)> {
-        self.changes.iter().filter_map(Change::version).map(|it| split(it.read(&self.buffer).0))
+        self.runs().flat_map(|run| self.read(run)).map(|(position, _)| split(position))
     }
 
     /// The smallest range that contains all keys that it writes.
     pub(super) fn written_range(&self) -> Option<KeyRange> {
-        KeyRange::around(self.versions().map(|(key, _)| key))
+        let ends: Option<Vec<_>> = self.runs().map(|run| run.ends(&self.buffer)).collect();
+        match ends {
+            Some(ends) => KeyRange::around(ends.into_iter().flat_map(<[_; 2]>::from)),
+            None => KeyRange::around(self.versions().map(|(key, _)| key)),
+        }
     }
 
     /// Adds its versions to the sizes of ranges. Returns the ranges from which it removes versions.
     pub(super) fn count_in(&self, sizes: &Sizes) -> Vec<KeyRange> {
         let mut removed = Vec::new();
-        sizes.add(self.changes.iter().filter_map(|change| match change {
-            Change::Put(version) => {
-                let (position, value) = version.read(&self.buffer);
-                let (key, _) = split(position);
-                Some((key, weight(key, value)))
+        for change in &self.changes {
+            match change {
+                Change::Put(run) => {
+                    let ends = run.ends(&self.buffer);
+                    if !ends.is_some_and(|ends| sizes.add_between(ends, run.weight() as u64)) {
+                        let rows = self.read(run).map(|(position, row)| (split(position).0, row));
+                        sizes.add(run.count(), rows.map(|(key, row)| (key, weight(key, row))));
+                    }
+                }
+                Change::ClearRange(range) | Change::CollectGarbage { range, .. } => {
+                    removed.push(range.clone());
+                }
+                Change::PutRecord { .. } | Change::DeleteRecord { .. } => {}
             }
-            Change::ClearRange(range) | Change::CollectGarbage { range, .. } => {
-                removed.push(range.clone());
-                None
-            }
-            Change::PutRecord { .. } | Change::DeleteRecord { .. } => None,
-        }));
+        }
         removed
     }
 
     /// About how much memory the batch would take in a memtable.
     pub(super) fn bytes(&self) -> usize {
         let size = |change: &Change| match change {
+            Change::Put(run) => run.weight(),
             Change::PutRecord { name, value } => name.len() + value.len(),
             Change::DeleteRecord { name } => name.len(),
-            Change::Put(_) | Change::ClearRange(_) | Change::CollectGarbage { .. } => 0,
+            Change::ClearRange(_) | Change::CollectGarbage { .. } => 0,
         };
-        self.buffer.len()
-            + self.changes.iter().map(|change| size(change) + ENTRY_OVERHEAD).sum::<usize>()
+        self.changes.iter().map(size).sum::<usize>() + self.len() * ENTRY_OVERHEAD
     }
 
     /// Whether it removes versions from a range, which a memtable cannot represent.
@@ -190,10 +189,11 @@ impl WriteBatch {
     pub(super) fn add_to(&self, memtable: &mut Memtable, deleted: &mut DeletedSpans) {
         for change in &self.changes {
             match change {
-                Change::Put(version) => {
-                    let (position, value) = version.read(&self.buffer);
-                    memtable.put_row(position, value);
-                    deleted.remove_key(split(position).0);
+                Change::Put(run) => {
+                    for (position, row) in self.read(run) {
+                        memtable.put_row(position, row);
+                        deleted.remove_key(split(position).0);
+                    }
                 }
                 Change::PutRecord { name, value } => memtable.put_record(name, Some(value)),
                 Change::DeleteRecord { name } => memtable.put_record(name, None),
@@ -205,17 +205,13 @@ impl WriteBatch {
     }
 
     pub(super) fn apply(self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
-        let mut tables = Tables::open(transaction)?;
         let (mut records, mut removed) = (None, 0);
-        for run in self.changes.chunk_by(|one, next| one.version().and(next.version()).is_some()) {
-            match &run[0] {
-                Change::Put(_) => {
-                    let versions = run.iter().filter_map(Change::version);
-                    tables.put(versions.map(|it| it.read(&self.buffer)))?;
-                }
-                Change::ClearRange(range) => removed += tables.clear(range)?,
+        for change in &self.changes {
+            match change {
+                Change::Put(run) => self.write_run(run, transaction)?,
+                Change::ClearRange(range) => removed += Tables::open(transaction)?.clear(range)?,
                 Change::CollectGarbage { range, horizon } => {
-                    removed += tables.collect_garbage(range, *horizon)?;
+                    removed += Tables::open(transaction)?.collect_garbage(range, *horizon)?;
                 }
                 Change::PutRecord { name, value } => {
                     let records = open_once(&mut records, || transaction.open_table(RECORDS))?;
@@ -232,6 +228,15 @@ impl WriteBatch {
             count_removed(transaction, removed)?;
         }
         Ok(())
+    }
+
+    fn write_run(&self, run: &Run, transaction: &WriteTransaction) -> Result<(), redb::Error> {
+        if let Some(ends) = run.ends(&self.buffer)
+            && put_in_gap(transaction, ends, run.encoded(&self.buffer))?
+        {
+            return Ok(());
+        }
+        Tables::open(transaction)?.put(self.read(run))
     }
 }
 

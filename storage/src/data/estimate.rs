@@ -76,9 +76,9 @@ impl Sizes {
         }
     }
 
-    /// Counts new versions, given by their keys and how much each occupies.
-    pub(super) fn add<'k>(&self, versions: impl Iterator<Item = (&'k [u8], u64)>) {
-        let is_large = versions.size_hint().1.is_none_or(|most| most > 256);
+    /// Counts `count` new versions, given by their keys and how much each occupies.
+    pub(super) fn add<'k>(&self, count: usize, versions: impl Iterator<Item = (&'k [u8], u64)>) {
+        let is_large = count > 256;
         let (mut buckets, mut versions) = (self.lock(), versions.peekable());
         while let Some((key, mut bytes)) = versions.next() {
             // The keys of a large batch ascend, so those that follow are mostly in the same bucket.
@@ -96,6 +96,14 @@ impl Sizes {
                 bucket.grow(bytes);
             }
         }
+    }
+
+    /// Counts new versions between two keys at once. Returns false, and counts nothing, if the keys are in
+    /// different buckets.
+    pub(super) fn add_between(&self, (first, last): (&[u8], &[u8]), bytes: u64) -> bool {
+        let (mut buckets, through) = (self.lock(), (Bound::Unbounded, Bound::Included(last)));
+        let bucket = buckets.range_mut::<[u8], _>(through).next_back();
+        bucket.filter(|(start, _)| start.as_slice() <= first).map(|it| it.1.grow(bytes)).is_some()
     }
 
     /// Something was removed from these ranges.

@@ -101,7 +101,7 @@ impl Memtable {
 
     pub(super) fn write_to(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let versions = self.rows.iter().map(|(position, value)| (&*position.0, value.as_deref()));
-        Tables::open(transaction)?.put(versions.collect::<Vec<_>>().into_iter())?;
+        Tables::open(transaction)?.put_sorted(&versions.collect::<Vec<_>>())?;
         let mut records = transaction.open_table(RECORDS)?;
         let mut removed = 0;
         for (name, value) in &self.records {

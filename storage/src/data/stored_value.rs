@@ -16,6 +16,26 @@ const TOMBSTONE: u8 = 0;
 const ROW: u8 = 1;
 const LINKED: u8 = 2;
 
+/// The first byte of an encoded value.
+pub(super) fn tag(row: Option<&[u8]>, is_linked: bool) -> u8 {
+    match row {
+        None => TOMBSTONE,
+        Some(_) if is_linked => LINKED,
+        Some(_) => ROW,
+    }
+}
+
+impl<'v> StoredValue<'v> {
+    #[inline]
+    pub(super) fn decode(data: &'v [u8]) -> Self {
+        match data {
+            [TOMBSTONE] => Self { row: None, is_linked: false },
+            [tag @ (ROW | LINKED), row @ ..] => Self { row: Some(row), is_linked: *tag == LINKED },
+            _ => panic!("a version has an invalid tag"),
+        }
+    }
+}
+
 /// An encoded value. A short one needs no allocation.
 type Encoded = SmallVec<[u8; 96]>;
 
@@ -31,30 +51,52 @@ impl redb::Value for StoredValue<'static> {
     where
         Self: 'a,
     {
-        match data {
-            [TOMBSTONE] => StoredValue { row: None, is_linked: false },
-            [tag @ (ROW | LINKED), row @ ..] => {
-                StoredValue { row: Some(row), is_linked: *tag == LINKED }
-            }
-            _ => panic!("a version has an invalid tag"),
-        }
+        StoredValue::decode(data)
     }
 
     fn as_bytes<'a, 'b: 'a>(value: &'a StoredValue<'b>) -> Encoded
     where
         Self: 'b,
     {
-        let (tag, row) = match value.row {
-            None => (TOMBSTONE, [].as_slice()),
-            Some(row) => (if value.is_linked { LINKED } else { ROW }, row),
-        };
+        let row = value.row.unwrap_or_default();
         let mut encoded = Encoded::with_capacity(1 + row.len());
-        encoded.push(tag);
+        encoded.push(tag(value.row, value.is_linked));
         encoded.extend_from_slice(row);
         encoded
     }
 
     fn type_name() -> redb::TypeName {
         <Option<&[u8]>>::type_name()
+    }
+}
+
+/// A [`StoredValue`] that is already encoded, so that redb can read it without a copy.
+#[derive(Debug)]
+pub(super) struct EncodedValue;
+
+impl redb::Value for EncodedValue {
+    type SelfType<'a> = &'a [u8];
+    type AsBytes<'a> = &'a [u8];
+
+    fn fixed_width() -> Option<usize> {
+        None
+    }
+
+    fn from_bytes<'a>(data: &'a [u8]) -> &'a [u8]
+    where
+        Self: 'a,
+    {
+        data
+    }
+
+    fn as_bytes<'a, 'b: 'a>(value: &'a &'b [u8]) -> &'a [u8]
+    where
+        Self: 'b,
+    {
+        value
+    }
+
+    fn type_name() -> redb::TypeName {
+        StoredValue::type_name()
     }
 }

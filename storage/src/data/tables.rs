@@ -3,15 +3,15 @@
 use std::ops::Bound;
 
 use meridian_truetime::Timestamp;
-use redb::{Key, ReadableTable, Table, WriteTransaction};
+use redb::{Key, ReadableTable, Table, TableDefinition, TableHandle, Value, WriteTransaction};
 
 use super::ROWS;
 use super::estimate::weight;
 use super::history::{self, HISTORY, History, Pending, Replaced};
 use super::insertion::insert_all;
-use super::rowkey::{RowKey, compare_bytes, encode, split};
+use super::rowkey::{RowKey, encode, split};
 use super::scan::bounds;
-use super::stored_value::StoredValue;
+use super::stored_value::{EncodedValue, StoredValue};
 use crate::range::KeyRange;
 
 /// A larger row stays when it is replaced. It has a page of its own, so it does not spread the others.
@@ -44,6 +44,31 @@ pub(super) fn link_before(
     Ok(last.filter(|(_, value)| value.value().is_linked).map(|(it, _)| split(it.value()).1))
 }
 
+/// The position of the newest version of the first key from `key` on.
+fn first_from<V: Value + 'static>(
+    rows: &Table<'_, RowKey, V>,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, redb::Error> {
+    let first = encode(key, Timestamp::MAX);
+    let found = rows.range::<&[u8]>(first.as_slice()..)?.next().transpose()?;
+    Ok(found.map(|(position, _)| position.value().to_vec()))
+}
+
+/// Inserts encoded versions whose keys ascend from `first` to `last`, as in a bulk load. If a stored key lies
+/// among them, they may replace versions: it then inserts nothing, and returns false. No [`Tables`] may be open.
+pub(super) fn put_in_gap<'v>(
+    transaction: &WriteTransaction,
+    (first, last): (&[u8], &[u8]),
+    versions: impl Iterator<Item = (&'v [u8], &'v [u8])>,
+) -> Result<bool, redb::Error> {
+    let mut rows = transaction.open_table(TableDefinition::<_, EncodedValue>::new(ROWS.name()))?;
+    let is_gap = first_from(&rows, first)?.is_none_or(|stored| last < split(&stored).0);
+    if is_gap {
+        insert_all(&mut rows, versions)?;
+    }
+    Ok(is_gap)
+}
+
 impl<'t> Tables<'t> {
     pub(super) fn open(transaction: &'t WriteTransaction) -> Result<Self, redb::Error> {
         Ok(Self { rows: transaction.open_table(ROWS)?, history: transaction.open_table(HISTORY)? })
@@ -52,12 +77,8 @@ impl<'t> Tables<'t> {
     /// Inserts or replaces versions, in any order. Of those with one position, the last counts.
     pub(super) fn put<'v>(
         &mut self,
-        versions: impl Iterator<Item = NewVersion<'v>> + Clone,
+        versions: impl Iterator<Item = NewVersion<'v>>,
     ) -> Result<(), redb::Error> {
-        if self.are_in_one_gap(versions.clone().map(|it| split(it.0).0))? {
-            let values = versions.map(|(at, row)| (at, StoredValue { row, is_linked: false }));
-            return insert_all(&mut self.rows, values);
-        }
         let mut versions: Vec<_> = versions.collect();
         // The sort is stable, and `dedup_by` keeps the first.
         versions.reverse();
@@ -66,28 +87,17 @@ impl<'t> Tables<'t> {
         self.put_sorted(&versions)
     }
 
-    /// Whether keys ascend, with no stored key among them, as in a bulk load. They then replace nothing.
-    fn are_in_one_gap<'k>(
-        &self,
-        mut keys: impl Iterator<Item = &'k [u8]>,
-    ) -> Result<bool, redb::Error> {
-        let Some(first) = keys.next() else { return Ok(true) };
-        let last =
-            keys.try_fold(first, |last, key| compare_bytes(last, key).is_lt().then_some(key));
-        let Some(last) = last else { return Ok(false) };
-        Ok(self.first_from(first)?.is_none_or(|stored| last < split(&stored).0))
-    }
-
-    fn put_sorted(&mut self, versions: &[NewVersion<'_>]) -> Result<(), redb::Error> {
+    /// Inserts or replaces versions whose positions ascend.
+    pub(super) fn put_sorted(&mut self, versions: &[NewVersion<'_>]) -> Result<(), redb::Error> {
         let (mut inserted, mut pending) = (Vec::new(), Pending::default());
         let Some((first, _)) = versions.first() else { return Ok(()) };
         // New keys that lie in one gap of the table share a seek.
-        let mut next_stored = self.first_from(split(first).0)?;
+        let mut next_stored = first_from(&self.rows, split(first).0)?;
         for of_key in versions.chunk_by(|a, b| split(a.0).0 == split(b.0).0) {
             let (oldest, oldest_row) = of_key[of_key.len() - 1];
             let (key, oldest_ts) = split(oldest);
             if next_stored.as_ref().is_some_and(|it| split(it).0 < key) {
-                next_stored = self.first_from(key)?;
+                next_stored = first_from(&self.rows, key)?;
             }
             let newest = next_stored.as_deref().filter(|it| split(it).0 == key);
             if newest.is_some_and(|it| split(it).1 >= oldest_ts) {
@@ -124,13 +134,6 @@ impl<'t> Tables<'t> {
         }
         insert_all(&mut self.rows, inserted.into_iter())?;
         pending.write_to(&mut self.history)
-    }
-
-    /// The position of the newest version of the first key from `key` on.
-    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, redb::Error> {
-        let first = encode(key, Timestamp::MAX);
-        let found = self.rows.range::<&[u8]>(first.as_slice()..)?.next().transpose()?;
-        Ok(found.map(|(position, _)| position.value().to_vec()))
     }
 
     /// Removes a version from the table of rows, if it [`moves`] when `new` replaces it.
