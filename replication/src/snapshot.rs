@@ -26,7 +26,11 @@ type Versions = Vec<(Vec<u8>, Timestamp, Option<Vec<u8>>)>;
 enum Chunk {
     Records(Vec<(Vec<u8>, Vec<u8>)>),
     Rows(Versions),
-    End { checksum: u32 },
+    End {
+        checksum: u32,
+    },
+    /// The ranges in which the provisional rows of an uncommitted load are hidden.
+    Hidden(Vec<KeyRange>),
 }
 
 /// An image, either still in the data file of the node that sends it or received in chunks.
@@ -152,6 +156,7 @@ impl Intake {
                     batch.put(key, at, value);
                 }
             }
+            Chunk::Hidden(ranges) => ranges.into_iter().for_each(|it| batch.hide_provisional(it)),
             Chunk::End { checksum } => {
                 if checksum != self.hasher.clone().finalize() {
                     return Err(invalid("a snapshot's checksum does not match"));
@@ -182,6 +187,8 @@ type VersionIter =
 struct Chunks {
     /// None when all are sent.
     records: Option<Peekable<Records>>,
+    /// Empty when they are sent.
+    hidden: Vec<KeyRange>,
     rows: VersionIter,
     hasher: crc32fast::Hasher,
     ended: bool,
@@ -194,9 +201,10 @@ impl Chunks {
     }
 
     fn rows(view: &DataSnapshot, range: &KeyRange) -> io::Result<Self> {
-        let rows = view.versions(range).map_err(to_io)?;
+        let rows = view.versions_with_hidden(range).map_err(to_io)?;
         Ok(Self {
             records: None,
+            hidden: view.hidden_ranges(range),
             rows: Box::new(rows),
             hasher: crc32fast::Hasher::new(),
             ended: false,
@@ -217,6 +225,9 @@ impl Chunks {
                 self.records = None;
             }
             return Ok(Chunk::Records(records));
+        }
+        if !self.hidden.is_empty() {
+            return Ok(Chunk::Hidden(std::mem::take(&mut self.hidden)));
         }
         let mut rows = Versions::new();
         let mut size = 0;

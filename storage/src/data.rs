@@ -15,7 +15,8 @@
 //! ascending, then timestamp *descending*. So a lookup or a scan meets each key's newest version
 //! first. (The two parts are compared one after the other, not as one string: a key may be a prefix
 //! of another.) Most versions move to a second table when they are replaced, so that the current rows
-//! stay close together; see `history.rs`.
+//! stay close together; see `history.rs`. A bulk load can store rows before it knows their timestamp; see
+//! `provisional.rs`.
 //!
 //! Beside the rows there are *records*: named values without versions, in which the layers above
 //! keep what must change in step with the rows (a tablet's descriptor, how far its log is
@@ -43,6 +44,7 @@ mod history;
 mod insertion;
 mod memtable;
 mod merge;
+mod provisional;
 mod rowkey;
 mod run;
 mod scan;
@@ -64,7 +66,8 @@ pub use self::batch::WriteBatch;
 use self::deleted::{DeletedSpans, Span};
 use self::estimate::Sizes;
 use self::file::{DataFile, Layers};
-use self::merge::Entry;
+use self::merge::{Entries, Entry};
+use self::provisional::{Hint, Loads};
 use self::rowkey::{RowKey, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
 pub use self::scratch::Scratch;
@@ -300,6 +303,10 @@ impl DataSnapshot {
         &self.inner.layers.deleted
     }
 
+    fn loads(&self) -> &Loads {
+        &self.inner.layers.stored.loads
+    }
+
     /// Lets later snapshots skip a span that holds only deleted rows in this one.
     fn record_deleted(&self, span: Option<Span>) {
         if let Some(span) = span
@@ -312,7 +319,7 @@ impl DataSnapshot {
     /// This snapshot as it would be after a batch. The store is unchanged.
     ///
     /// # Panics
-    /// If the batch removes versions from a range.
+    /// If the batch changes a whole range.
     #[must_use]
     pub fn with(&self, batch: &WriteBatch) -> Self {
         let Snapshot { layers, sizes, present, overlay_from } = &*self.inner;
@@ -333,20 +340,37 @@ impl DataSnapshot {
         Ok(self.versions(range)?.next().transpose()?.map(|(key, ..)| key))
     }
 
+    /// Whether a range has no version at all, not even a hidden row.
+    ///
+    /// # Errors
+    /// As for [`DataSnapshot::get`].
+    pub fn is_vacant(&self, range: &KeyRange) -> Result<bool, StorageError> {
+        reading(|| Ok(Entries::all(self, range)?.next()?.is_none()))
+    }
+
+    /// The parts of a range in which [provisional rows are hidden](WriteBatch::hide_provisional).
+    #[must_use]
+    pub fn hidden_ranges(&self, range: &KeyRange) -> Vec<KeyRange> {
+        self.loads().hidden_in(range)
+    }
+
     /// The newest version of a key at or below `at`, be it a tombstone.
     ///
     /// # Errors
     /// When the file can't be read; likewise below.
     pub fn get(&self, key: &[u8], at: Timestamp) -> Result<Option<Version>, StorageError> {
-        Ok(self.find(key, at)?.map(|entry| Version {
-            ts: split(entry.position()).1,
-            value: entry.value().map(<[u8]>::to_vec),
-        }))
+        let found = self.find(key, at)?;
+        Ok(found.map(|(ts, entry)| Version { ts, value: entry.value().map(<[u8]>::to_vec) }))
     }
 
-    /// The newest version of a key at or below `at`.
-    fn find(&self, key: &[u8], at: Timestamp) -> Result<Option<Entry>, StorageError> {
-        reading(|| merge::find(&self.inner.layers, key, at))
+    /// The newest version of a key at or below `at`, with its timestamp.
+    fn find(&self, key: &[u8], at: Timestamp) -> Result<Option<(Timestamp, Entry)>, StorageError> {
+        let found = reading(|| merge::find(&self.inner.layers, key, at))?;
+        // No version lies below a provisional row, so the search ends if that is not visible.
+        Ok(found.and_then(|entry| {
+            let ts = self.loads().timestamp(split(entry.position()), &mut Hint::default());
+            ts.filter(|ts| *ts <= at).map(|ts| (ts, entry))
+        }))
     }
 
     /// The timestamp of a key's newest version, tombstones included.
@@ -354,7 +378,7 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn newest(&self, key: &[u8]) -> Result<Option<Timestamp>, StorageError> {
-        Ok(self.find(key, Timestamp::MAX)?.map(|entry| split(entry.position()).1))
+        Ok(self.find(key, Timestamp::MAX)?.map(|(ts, _)| ts))
     }
 
     /// The rows of a range that exist at `at`, in the order of their keys or against it.
@@ -375,7 +399,16 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn versions(&self, range: &KeyRange) -> Result<Versions, StorageError> {
-        reading(|| Versions::new(self, range))
+        reading(|| Versions::new(self, range, false))
+    }
+
+    /// As [`DataSnapshot::versions`], and also the hidden rows. A copy of the range consists of these versions
+    /// and its [hidden ranges](Self::hidden_ranges).
+    ///
+    /// # Errors
+    /// As for [`DataSnapshot::get`].
+    pub fn versions_with_hidden(&self, range: &KeyRange) -> Result<Versions, StorageError> {
+        reading(|| Versions::new(self, range, true))
     }
 
     /// Whether any key of the range has a version newer than `since` and older than `before`, tombstones included.

@@ -157,5 +157,8 @@ fn versions(
     let text = |error: meridian_storage::StorageError| error.to_string();
     let node = nodes.iter().find(|other| other.id() == node).ok_or("a node is missing")?;
     let view = node.storage.data.snapshot().map_err(text)?;
-    view.versions(&tablet.range).map_err(text)?.collect::<Result<_, _>>().map_err(text)
+    if !view.hidden_ranges(&tablet.range).is_empty() {
+        return Err(format!("{} has the hidden rows of a load on {}", tablet.id, node.id()));
+    }
+    view.versions_with_hidden(&tablet.range).map_err(text)?.collect::<Result<_, _>>().map_err(text)
 }

@@ -7,6 +7,7 @@ use super::RECORDS;
 use super::deleted::DeletedSpans;
 use super::estimate::{Sizes, weight};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
+use super::provisional::{self, PROVISIONAL};
 use super::rowkey::split;
 use super::run::{FRAMING, Run};
 use super::stored_value::StoredValue;
@@ -30,8 +31,37 @@ enum Change {
     Put(Run),
     PutRecord { name: Vec<u8>, value: Vec<u8> },
     DeleteRecord { name: Vec<u8> },
-    ClearRange(KeyRange),
-    CollectGarbage { range: KeyRange, horizon: Timestamp },
+    Range(KeyRange, RangeChange),
+}
+
+/// A change of all keys of a range, which a memtable cannot represent.
+#[derive(Clone, Copy, Debug)]
+enum RangeChange {
+    Clear,
+    CollectGarbage { horizon: Timestamp },
+    Hide,
+    Publish(Timestamp),
+    Discard,
+}
+
+impl RangeChange {
+    /// Returns the size of the versions that it has removed.
+    fn apply(self, range: &KeyRange, transaction: &WriteTransaction) -> Result<u64, redb::Error> {
+        let tables = || Tables::open(transaction);
+        match self {
+            Self::Clear => {
+                provisional::unlist(transaction, range)?;
+                tables()?.clear(range)
+            }
+            Self::CollectGarbage { horizon } => tables()?.collect_garbage(range, horizon),
+            Self::Hide => provisional::hide(transaction, range).map(|()| 0),
+            Self::Publish(at) => provisional::publish(transaction, range, at).map(|()| 0),
+            Self::Discard => {
+                let hidden = provisional::unlist_hidden(transaction, range)?;
+                hidden.iter().map(|part| tables()?.remove_at(part, PROVISIONAL)).sum()
+            }
+        }
+    }
 }
 
 impl Change {
@@ -91,13 +121,35 @@ impl WriteBatch {
 
     /// Removes every version of every key of the range.
     pub fn clear_range(&mut self, range: KeyRange) {
-        self.changes.push(Change::ClearRange(range));
+        self.changes.push(Change::Range(range, RangeChange::Clear));
     }
 
     /// Removes the versions of the range that no read at or above `horizon` can see: of each key,
     /// those below the newest one at or below the horizon, and that one too if it is a tombstone.
     pub fn collect_garbage(&mut self, range: KeyRange, horizon: Timestamp) {
-        self.changes.push(Change::CollectGarbage { range, horizon });
+        self.changes.push(Change::Range(range, RangeChange::CollectGarbage { horizon }));
+    }
+
+    /// Prepares a [vacant](super::DataSnapshot::is_vacant) range for *provisional* rows, whose timestamp is not
+    /// known yet. No read sees them until they are [published](Self::publish_provisional).
+    pub fn hide_provisional(&mut self, range: KeyRange) {
+        self.changes.push(Change::Range(range, RangeChange::Hide));
+    }
+
+    /// Adds a row to a [hidden range](Self::hide_provisional). Its key must have no version.
+    pub fn put_provisional(&mut self, key: &[u8], row: &[u8]) {
+        self.put_slice(key, PROVISIONAL, Some(row));
+    }
+
+    /// Makes the hidden rows of a range versions at `at`, in a time that does not depend on their number. Their
+    /// keys must have no other version at or below `at`.
+    pub fn publish_provisional(&mut self, range: KeyRange, at: Timestamp) {
+        self.changes.push(Change::Range(range, RangeChange::Publish(at)));
+    }
+
+    /// Removes the hidden rows of a range, and no other version.
+    pub fn discard_provisional(&mut self, range: KeyRange) {
+        self.changes.push(Change::Range(range, RangeChange::Discard));
     }
 
     /// Marks the batch as the last of a bulk load. If the load was large, its flush then starts in the
@@ -151,10 +203,10 @@ impl WriteBatch {
                         sizes.add(run.count(), rows.map(|(key, row)| (key, weight(key, row))));
                     }
                 }
-                Change::ClearRange(range) | Change::CollectGarbage { range, .. } => {
-                    removed.push(range.clone());
-                }
-                Change::PutRecord { .. } | Change::DeleteRecord { .. } => {}
+                Change::Range(_, RangeChange::Hide | RangeChange::Publish(_))
+                | Change::PutRecord { .. }
+                | Change::DeleteRecord { .. } => {}
+                Change::Range(range, _) => removed.push(range.clone()),
             }
         }
         removed
@@ -166,16 +218,14 @@ impl WriteBatch {
             Change::Put(run) => run.weight(),
             Change::PutRecord { name, value } => name.len() + value.len(),
             Change::DeleteRecord { name } => name.len(),
-            Change::ClearRange(_) | Change::CollectGarbage { .. } => 0,
+            Change::Range(..) => 0,
         };
         self.changes.iter().map(size).sum::<usize>() + self.len() * ENTRY_OVERHEAD
     }
 
-    /// Whether it removes versions from a range, which a memtable cannot represent.
-    pub(super) fn removes_range(&self) -> bool {
-        let removes =
-            |it: &Change| matches!(it, Change::ClearRange(_) | Change::CollectGarbage { .. });
-        self.changes.iter().any(removes)
+    /// Whether it changes a whole range, which a memtable cannot represent.
+    pub(super) fn changes_range(&self) -> bool {
+        self.changes.iter().any(|it| matches!(it, Change::Range(..)))
     }
 
     pub(super) fn deleted_records(&self) -> impl Iterator<Item = &[u8]> {
@@ -185,7 +235,7 @@ impl WriteBatch {
         })
     }
 
-    /// Applies a batch that [removes no range](Self::removes_range).
+    /// Applies a batch that [changes no range](Self::changes_range).
     pub(super) fn add_to(&self, memtable: &mut Memtable, deleted: &mut DeletedSpans) {
         for change in &self.changes {
             match change {
@@ -197,9 +247,7 @@ impl WriteBatch {
                 }
                 Change::PutRecord { name, value } => memtable.put_record(name, Some(value)),
                 Change::DeleteRecord { name } => memtable.put_record(name, None),
-                Change::ClearRange(_) | Change::CollectGarbage { .. } => {
-                    unreachable!("ranges are removed in the file")
-                }
+                Change::Range(..) => unreachable!("ranges are changed in the file"),
             }
         }
     }
@@ -209,10 +257,7 @@ impl WriteBatch {
         for change in &self.changes {
             match change {
                 Change::Put(run) => self.write_run(run, transaction)?,
-                Change::ClearRange(range) => removed += Tables::open(transaction)?.clear(range)?,
-                Change::CollectGarbage { range, horizon } => {
-                    removed += Tables::open(transaction)?.collect_garbage(range, *horizon)?;
-                }
+                Change::Range(range, change) => removed += change.apply(range, transaction)?,
                 Change::PutRecord { name, value } => {
                     let records = open_once(&mut records, || transaction.open_table(RECORDS))?;
                     records.insert(name.as_slice(), value.as_slice())?;

@@ -4,7 +4,7 @@
 //! batches therefore go into a [`Memtable`], and a flush writes many of them in one transaction.
 //! Meanwhile that memtable is *frozen*: reads still see it, and commits go into a new one.
 //!
-//! Large batches and removals of ranges are *written through* instead: they go into the file at once,
+//! Large batches and changes of whole ranges are *written through* instead: they go into the file at once,
 //! behind the contents of the memtable, so that the file always holds a prefix of the commits.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -17,6 +17,7 @@ use super::batch::WriteBatch;
 use super::deleted::{DeletedSpans, Span};
 use super::history::{Fields, HISTORY};
 use super::memtable::{Memtable, Position};
+use super::provisional::Loads;
 use super::rowkey::RowKey;
 use super::stored_value::StoredValue;
 use super::{DATA_FILE, RECORDS, ROWS, failed};
@@ -51,7 +52,7 @@ pub(super) struct Layers {
 }
 
 impl Layers {
-    /// These layers with a batch on top that [removes no range](WriteBatch::removes_range).
+    /// These layers with a batch on top that [changes no range](WriteBatch::changes_range).
     pub(super) fn with(&self, batch: &WriteBatch) -> Self {
         let mut layers = self.clone();
         batch.add_to(&mut layers.overlay, &mut layers.deleted);
@@ -96,6 +97,7 @@ pub(super) struct Stored {
     pub(super) rows: ReadOnlyTable<RowKey, StoredValue<'static>>,
     pub(super) history: Option<ReadOnlyTable<RowKey, Fields>>,
     pub(super) records: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    pub(super) loads: Loads,
 }
 
 impl Stored {
@@ -106,7 +108,7 @@ impl Stored {
             Err(TableError::TableDoesNotExist(_)) => None,
             history => Some(history?),
         };
-        Ok(Arc::new(Self { rows, history, records }))
+        Ok(Arc::new(Self { rows, history, records, loads: Loads::open(&transaction)? }))
     }
 }
 
@@ -171,7 +173,7 @@ impl DataFile {
     /// Adds a batch to the memtable, or writes it through. Returns whether either needs a flush.
     fn add(&self, batch: WriteBatch) -> Result<bool, StorageError> {
         let bytes = batch.bytes();
-        if bytes < LARGE_BATCH && !batch.removes_range() {
+        if bytes < LARGE_BATCH && !batch.changes_range() {
             let unstored = self.unstored_deletions(&batch);
             let layers = &mut *lock(&self.layers);
             let before = layers.active.bytes();

@@ -129,11 +129,13 @@ pub(super) fn find(
     }
 }
 
-/// Removes the versions of a range that were replaced at or before `through`. Returns their size.
+/// Removes the versions of a range that were replaced at or before `through`, or only those with the
+/// timestamp `only`. Returns their size.
 pub(super) fn remove(
     history: &mut History<'_>,
     range: &KeyRange,
     through: Timestamp,
+    only: Option<Timestamp>,
 ) -> Result<u64, redb::Error> {
     let (mut removed, mut from) = (0, 0);
     while let Some(period) = first_period(history, from)?.filter(|it| *it <= period_of(through)) {
@@ -142,11 +144,11 @@ pub(super) fn remove(
         let end = range.end.as_deref().map_or_else(|| from.to_be_bytes().to_vec(), within);
         let (start, end) = bounds(&KeyRange::new(within(&range.start), Some(end)));
         let part = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
-        history.retain_in::<&[u8], _>(part, |position, (_, _, row)| {
+        history.retain_in::<&[u8], _>(part, |position, (ts, _, row)| {
             let (key, replaced_at) = split(position);
-            removed +=
-                if replaced_at > through { 0 } else { weight(&key[PERIOD_BYTES..], Some(row)) };
-            replaced_at > through
+            let is_kept = replaced_at > through || only.is_some_and(|it| it.as_nanos() != ts);
+            removed += if is_kept { 0 } else { weight(&key[PERIOD_BYTES..], Some(row)) };
+            is_kept
         })?;
     }
     Ok(removed)

@@ -10,6 +10,7 @@ use super::deleted::Run;
 use super::file::Layers;
 use super::memtable::Value;
 use super::merge::{Entries, Entry};
+use super::provisional::Hint;
 use super::rowkey::{encode, split};
 use super::small_key::SmallKey;
 use super::{DataSnapshot, Row, failed};
@@ -57,6 +58,7 @@ pub struct Scan {
     key: Vec<u8>,
     decided: bool,
     run: Run,
+    hint: Hint,
     failed: bool,
 }
 
@@ -112,6 +114,7 @@ impl Scan {
             decided: false,
             ahead: None,
             run: Run::new(direction),
+            hint: Hint::default(),
             failed: false,
         })
     }
@@ -143,24 +146,25 @@ impl Scan {
     fn rows_forward(&mut self, visit: Visit<'_>) -> Result<bool, StorageError> {
         let mut has_newer = false;
         loop {
-            let Self { entries, key: last, decided, run, snapshot, at, .. } = self;
+            let Self { entries, key: last, decided, run, hint, snapshot, at, .. } = self;
+            let loads = snapshot.loads();
             let mut skipped = 0;
             let pause = entries.find_map(|position, value| {
-                let (key, ts) = split(position);
+                let (key, stored) = split(position);
                 skipped += 1;
                 if *decided && key == last.as_slice() {
                     return (skipped >= PATIENCE).then_some(Pause::Seek);
                 }
-                if ts > *at && !value.is_linked && skipped < PATIENCE {
+                let visible = loads.timestamp((key, stored), hint).filter(|ts| ts <= at);
+                if visible.is_none() && !value.is_linked && skipped < PATIENCE {
                     has_newer = true;
                     return None;
                 }
                 (*decided, skipped) = (true, 0);
                 key.clone_into(last);
-                let is_hidden = std::mem::take(&mut has_newer) || ts >= snapshot.inner.overlay_from;
-                if ts > *at {
-                    return Some(Pause::LookUp);
-                }
+                let follows_newer = std::mem::take(&mut has_newer);
+                let Some(ts) = visible else { return Some(Pause::LookUp) };
+                let is_hidden = follows_newer || ts >= snapshot.inner.overlay_from;
                 if value.row.is_none() && !is_hidden {
                     return Some(Pause::Deleted(ts));
                 }
@@ -175,9 +179,9 @@ impl Scan {
                 Some(Pause::Deleted(ts)) => self.pass_deleted(ts)?,
                 Some(Pause::LookUp) => {
                     self.snapshot.record_deleted(self.run.end(None));
-                    if let Some(entry) = self.snapshot.find(&self.key, self.at)?
+                    if let Some((ts, entry)) = self.snapshot.find(&self.key, self.at)?
                         && let Some(value) = entry.value()
-                        && !visit(&self.key, split(entry.position()).1, value)
+                        && !visit(&self.key, ts, value)
                     {
                         return Ok(false);
                     }
@@ -240,16 +244,17 @@ impl Scan {
         split(first.position()).0.clone_into(&mut self.key);
         let (mut newest, mut steps) = (None, 0);
         while let Some(entry) = next {
-            let (key, ts) = split(entry.position());
+            let (key, stored) = split(entry.position());
             if key != self.key {
                 self.ahead = Some(entry);
                 break;
             }
             steps += 1;
-            if ts > self.at || steps == PATIENCE {
+            let ts = self.snapshot.loads().timestamp((key, stored), &mut self.hint);
+            let Some(ts) = ts.filter(|ts| *ts <= self.at && steps < PATIENCE) else {
                 self.pass_key()?;
                 return self.look_up().map(Some);
-            }
+            };
             newest = Some((ts, entry));
             next = self.entries.next()?;
         }
@@ -258,10 +263,9 @@ impl Scan {
 
     /// Finds the current key's version with a seek.
     fn look_up(&self) -> Result<Found, StorageError> {
-        let Some(entry) = self.snapshot.find(&self.key, self.at)? else {
+        let Some((ts, entry)) = self.snapshot.find(&self.key, self.at)? else {
             return Ok(Found::Hidden);
         };
-        let ts = split(entry.position()).1;
         let has_newer = entry.value().is_none() && self.snapshot.newest(&self.key)? > Some(ts);
         Ok(Found::of(ts, entry, has_newer))
     }
@@ -303,9 +307,9 @@ pub(super) fn changed_between(
     let mut bounds = bounds(range);
     let mut found = Entries::new(snapshot, &bounds, Direction::Forward)?;
     let mut last: Option<Vec<u8>> = None;
-    let mut skipped = 0;
+    let (mut skipped, mut hint) = (0, Hint::default());
     while let Some(entry) = found.next()? {
-        let (key, ts) = split(entry.position());
+        let (key, stored) = split(entry.position());
         if last.as_deref() == Some(key) {
             skipped += 1;
             if skipped == PATIENCE {
@@ -317,9 +321,9 @@ pub(super) fn changed_between(
         key.clone_into(last.get_or_insert_default());
         skipped = 0;
         // A key's entries begin with its newest.
-        let newest_before = match ts < before {
-            true => Some(ts),
-            false => snapshot.find(key, before.prev())?.map(|it| split(it.position()).1),
+        let newest_before = match snapshot.loads().timestamp((key, stored), &mut hint) {
+            Some(ts) if ts >= before => snapshot.find(key, before.prev())?.map(|(ts, _)| ts),
+            newest => newest,
         };
         if newest_before.is_some_and(|ts| since < ts && ts < before) {
             return Ok(true);
@@ -338,11 +342,19 @@ pub(super) fn changed_between(
 /// All versions of a range; see [`DataSnapshot::versions`].
 pub struct Versions {
     entries: Option<Entries>,
+    snapshot: DataSnapshot,
+    hint: Hint,
+    includes_hidden: bool,
 }
 
 impl Versions {
-    pub(super) fn new(snapshot: &DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
-        Ok(Self { entries: Some(Entries::all(snapshot, range)?) })
+    pub(super) fn new(
+        snapshot: &DataSnapshot,
+        range: &KeyRange,
+        includes_hidden: bool,
+    ) -> Result<Self, StorageError> {
+        let entries = Some(Entries::all(snapshot, range)?);
+        Ok(Self { entries, snapshot: snapshot.clone(), hint: Hint::default(), includes_hidden })
     }
 }
 
@@ -350,10 +362,17 @@ impl Iterator for Versions {
     type Item = Result<(Vec<u8>, Timestamp, Option<Vec<u8>>), StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(next_entry(&mut self.entries, Entries::next)?.map(|entry| {
-            let (key, ts) = split(entry.position());
-            (key.to_vec(), ts, entry.value().map(<[u8]>::to_vec))
-        }))
+        loop {
+            let entry = match next_entry(&mut self.entries, Entries::next)? {
+                Ok(entry) => entry,
+                Err(error) => return Some(Err(error)),
+            };
+            let (key, stored) = split(entry.position());
+            let ts = self.snapshot.loads().timestamp((key, stored), &mut self.hint);
+            if let Some(ts) = ts.or(self.includes_hidden.then_some(stored)) {
+                return Some(Ok((key.to_vec(), ts, entry.value().map(<[u8]>::to_vec))));
+            }
+        }
     }
 }
 

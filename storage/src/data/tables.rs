@@ -173,7 +173,16 @@ impl<'t> Tables<'t> {
 
     /// Removes all versions of a range, and returns their size.
     pub(super) fn clear(&mut self, range: &KeyRange) -> Result<u64, redb::Error> {
-        self.retain(range, Timestamp::MAX, |_, _, _| Ok(false))
+        self.retain(range, (Timestamp::MAX, None), |_, _, _| Ok(false))
+    }
+
+    /// Removes the versions of a range at `ts`, which must be the oldest of their keys. Returns their size.
+    pub(super) fn remove_at(
+        &mut self,
+        range: &KeyRange,
+        ts: Timestamp,
+    ) -> Result<u64, redb::Error> {
+        self.retain(range, (Timestamp::MAX, Some(ts)), |_, position, _| Ok(split(position).1 != ts))
     }
 
     /// See [`WriteBatch::collect_garbage`](super::WriteBatch::collect_garbage). Returns the size of
@@ -187,7 +196,7 @@ impl<'t> Tables<'t> {
         let mut settled: Option<Vec<u8>> = None;
         // The position of the last version above the horizon, if that is linked.
         let mut linked = Vec::new();
-        self.retain(range, horizon, move |history, position, value| {
+        self.retain(range, (horizon, None), move |history, position, value| {
             let (key, ts) = split(position);
             if ts > horizon {
                 linked.clear();
@@ -207,11 +216,11 @@ impl<'t> Tables<'t> {
     }
 
     /// Removes from a range the versions in the table of rows that `keep` refuses, and those in the
-    /// history that were replaced at or before `through`. Returns their size.
+    /// history that [`history::remove`] selects. Returns their size.
     fn retain(
         &mut self,
         range: &KeyRange,
-        through: Timestamp,
+        (through, only): (Timestamp, Option<Timestamp>),
         mut keep: impl FnMut(&History<'_>, &[u8], StoredValue<'_>) -> Result<bool, redb::Error>,
     ) -> Result<u64, redb::Error> {
         let (mut removed, mut has_links, mut failure) = (0, false, None);
@@ -228,7 +237,7 @@ impl<'t> Tables<'t> {
         })?;
         failure.map_or(Ok(()), Err)?;
         if has_links {
-            removed += history::remove(&mut self.history, range, through)?;
+            removed += history::remove(&mut self.history, range, through, only)?;
         }
         Ok(removed)
     }

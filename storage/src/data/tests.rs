@@ -219,6 +219,58 @@ proptest! {
         });
     }
 
+    /// The model has a loaded row only once it is published.
+    #[test]
+    fn provisional_rows_read_like_versions_at_their_commit(
+        (loaded, ended, commits) in (range(), range(), any::<bool>()),
+        keys in prop::collection::btree_set(key(), 0..13),
+        [before, after] in prop::array::uniform2(prop::collection::vec((step(), any::<bool>()), 0..12)),
+        probes in prop::collection::vec((key(), range(), time()), 12),
+    ) {
+        in_virtual_time(|env, disk| async move {
+            let (store, mut model, mut batch) = (open(&env, &disk), Model::new(), WriteBatch::new());
+            let (commit, mut now) = (at(10 * TICK), 10 * TICK);
+            let mut hidden: Vec<_> = keys.iter().filter(|key| loaded.contains(key)).collect();
+            batch.hide_provisional(loaded.clone());
+            hidden.iter().for_each(|key| batch.put_provisional(key, key));
+            for (steps, is_ended) in [(before, false), (after, true)] {
+                if is_ended && commits {
+                    batch.publish_provisional(ended.clone(), commit);
+                    for key in hidden.iter().filter(|key| ended.contains(key)) {
+                        apply(&mut model, &Step::Put((*key).clone(), commit, Some((*key).clone())));
+                    }
+                } else if is_ended {
+                    batch.discard_provisional(ended.clone());
+                }
+                for (mut step, flushes) in steps.into_iter().chain([(Step::Clear(KeyRange::point([7])), true)]) {
+                    now += TICK / 2;
+                    match &mut step {
+                        Step::Put(_, ts, _) => *ts = at(now),
+                        Step::Clear(range) => hidden.retain(|key| !range.contains(key)),
+                        // It may remove a hidden row that was replaced, whose load then cannot commit.
+                        Step::Collect(..) if !is_ended => continue,
+                        Step::Collect(..) => {}
+                    }
+                    add(&mut batch, &step);
+                    apply(&mut model, &step);
+                    store.commit(std::mem::take(&mut batch)).expect("no fault");
+                    if flushes {
+                        flush(&store).await.expect("no fault");
+                    }
+                    for (key, range, at) in &probes {
+                        check(&store.snapshot().expect("readable"), &model, key, range, *at);
+                    }
+                }
+            }
+            disk.crash(0);
+            let found = open(&env, &disk).snapshot().expect("readable");
+            check(&found, &model, b"", &KeyRange::all(), commit);
+            assert_eq!(found.hidden_ranges(&ended), []);
+            let stored = found.versions_with_hidden(&ended).expect("readable").flatten();
+            assert_eq!(stored.collect::<Vec<_>>(), all_versions(&model, &ended));
+        });
+    }
+
     /// As during a flush, the versions are spread over the file and two memtables.
     #[test]
     fn reads_merge_all_layers(

@@ -77,7 +77,7 @@ impl<'m> MutationRef<'m> {
         }
     }
 
-    fn value(self) -> Option<&'m [u8]> {
+    pub(crate) fn value(self) -> Option<&'m [u8]> {
         match self {
             Self::Insert { value, .. } | Self::Put { value, .. } => Some(value),
             Self::Delete { .. } => None,

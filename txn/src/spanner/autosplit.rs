@@ -17,7 +17,6 @@ use meridian_truetime::{Elapsed, EnvironmentExt, Timestamp, Work};
 use super::command::{Command, Unchanged};
 use super::leader::Leader;
 use super::requests::Request;
-use super::tablet::state::State;
 use super::tablet::{Tablet, commands};
 use crate::api::{Result, TxnError};
 use crate::gateway::Node;
@@ -98,8 +97,7 @@ async fn check_tablet(
     let requests = tablet.meter().take();
     let led =
         tablet.try_leader().and_then(|it| Some((it.term.number, tablet.machine().progress()?)));
-    let is_loading = || tablet.machine().with_state(State::is_loading) == Some(true);
-    let Some((term, (generation, last_write))) = led.filter(|_| !is_loading()) else {
+    let Some((term, (generation, last_write))) = led.filter(|_| !tablet.is_loading()) else {
         if all.remove(&id).is_some() {
             tablet.meter().stop_sampling();
             tablet.meter().set_stats(None);

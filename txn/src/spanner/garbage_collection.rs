@@ -70,14 +70,14 @@ pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
 }
 
 /// Returns the tablet's progress if another pass is due: this node leads the tablet, and the tablet
-/// has writes above [`Progress::through`].
+/// has writes above [`Progress::through`]. During a load, a slice would have to pass all its hidden rows.
 fn due(tablet: &Tablet, progress: &BTreeMap<TabletId, Progress>) -> Option<Progress> {
     let (term, (generation, last_write)) =
         tablet.replica().leader_term().zip(tablet.machine().progress())?;
     let before =
         progress.get(&tablet.id()).filter(|l| (l.term, l.generation) == (term, generation));
     let through = before.map_or(Timestamp::MIN, |progress| progress.through);
-    (through < last_write).then_some(Progress { term, generation, through })
+    (through < last_write && !tablet.is_loading()).then_some(Progress { term, generation, through })
 }
 
 /// Collects the garbage of one tablet, and returns the new progress.

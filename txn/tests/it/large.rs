@@ -22,13 +22,13 @@ use rand::rngs::StdRng;
 use crate::chaos::{NODES, gateway, under_faults};
 use crate::checks::settle;
 use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
-use crate::kv::scan;
+use crate::kv::{scan, scan_at};
 
-const KEYS: u64 = 40;
+pub const KEYS: u64 = 40;
 const WRITERS: u64 = 3;
 
 /// Smaller than two changes.
-const CHUNK_BYTES: usize = 40;
+pub const CHUNK_BYTES: usize = 40;
 
 /// The number of rows that their transaction replaces before it commits.
 const REPLACED: u64 = u64::MAX;
@@ -56,12 +56,12 @@ impl Known {
 
 type Shared = Arc<Mutex<Known>>;
 
-fn write_all(txn: &Transaction, number: u64) {
+pub fn write_all(txn: &Transaction, number: u64) {
     (0..KEYS).for_each(|k| txn.put(key(k), number.to_be_bytes().to_vec()));
 }
 
 /// Makes the transaction spill, by deleting a long key that follows `key(k)`.
-fn spill_after(txn: &Transaction, k: u64) {
+pub fn spill_after(txn: &Transaction, k: u64) {
     txn.delete([key(k), vec![1; CHUNK_BYTES * 64]].concat());
     txn.spill(usize::MAX).expect("spilled");
     assert_eq!(txn.size(), 0, "nothing stays in memory");
@@ -169,7 +169,8 @@ async fn look(cluster: Arc<Cluster>, env: Env, until: Duration, known: Shared) {
     }
 }
 
-fn history(seed: u64) -> (u64, Known) {
+/// Clients run for `until`, with up to `pause` between two faults.
+fn history(seed: u64, until: Duration, pause: Duration) -> (u64, Known) {
     let by_hand =
         SplitOptions { split_size: None, merge_after: None, ..SplitOptions::virtual_time() };
     let setup = Setup {
@@ -191,7 +192,6 @@ fn history(seed: u64) -> (u64, Known) {
         // A node cannot start again while a handle to it remains.
         drop(node);
         let env: Env = cluster.world.node(10_000);
-        let until = Duration::from_secs(20);
         let known = Shared::default();
         let mut clients: Vec<BoxFuture<'static, ()>> = Vec::new();
         for client in 0..WRITERS + 2 {
@@ -203,7 +203,7 @@ fn history(seed: u64) -> (u64, Known) {
                 Box::pin(look(cluster, env, until, known))
             });
         }
-        under_faults(&cluster, &env, (until, Duration::from_millis(2_500)), seed, clients).await;
+        under_faults(&cluster, &env, (until, pause), seed, clients).await;
         let rows = scan(&cluster.node(1)).await.expect("the cluster serves");
         let mut known = std::mem::take(&mut *known.lock().expect("no panics"));
         known.check(&rows);
@@ -213,6 +213,13 @@ fn history(seed: u64) -> (u64, Known) {
             found == last || found.is_some_and(|found| known.unknown.contains(&found)),
             "{found:?}, not {last:?}: {known:?}"
         );
+        if let Some((at, number)) = known.acknowledged.iter().min() {
+            for (at, is_committed) in [(at.prev(), false), (*at, true)] {
+                let rows = scan_at(&cluster.node(1), at).await.expect("the cluster serves");
+                let count = rows.iter().filter(|row| row.1 == *number).count() as u64;
+                assert_eq!(count, if is_committed { KEYS } else { 0 }, "at {at}: {rows:?}");
+            }
+        }
         (cluster.network.trace_hash(), known)
     })
 }
@@ -221,13 +228,25 @@ fn history(seed: u64) -> (u64, Known) {
 #[ignore = "long: .ci/full runs it"]
 fn large_transactions_are_there_whole_or_not_at_all() {
     seeds::run("large::large_transactions_are_there_whole_or_not_at_all", 0..2, |seed| {
-        let (hash, known) = history(seed);
+        let (hash, known) = history(seed, Duration::from_secs(20), Duration::from_millis(2_500));
         let (committed, reads) = (known.acknowledged.len(), known.reads);
         let (unknown, canceled) = (known.unknown.len(), known.canceled.len());
         assert!(committed > 3 && reads > 3, "{known:?}");
         format!(
             "{committed} committed, {canceled} not, {unknown} unknown, {reads} reads, trace {hash:016x}"
         )
+    });
+}
+
+/// Until the first commit the tablets are empty, so they store the chunks in place.
+#[test]
+#[ignore = "long: .ci/full runs it"]
+fn first_loads_are_atomic_under_frequent_faults() {
+    seeds::run("large::first_loads_are_atomic_under_frequent_faults", 0..2, |seed| {
+        let short =
+            |round| history(seed * 8 + round, Duration::from_secs(2), Duration::from_millis(300));
+        let committed = (0..8).filter(|round| !short(*round).1.acknowledged.is_empty()).count();
+        format!("{committed} of 8 tables were loaded")
     });
 }
 

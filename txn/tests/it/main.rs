@@ -13,6 +13,7 @@ mod elections;
 mod epochs;
 mod floors;
 mod garbage;
+mod in_place;
 mod kv;
 mod large;
 mod latency;

@@ -11,7 +11,9 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::context::TabletContext;
 use super::machine::TabletMachine;
+use super::state::State;
 use crate::api::{Lock, Result, TxnError, TxnId, TxnMeta};
+use crate::spanner::commit::staged::in_place;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::admission::{Admitted, DRAIN_POLL, Draining};
 use crate::sync::lock;
@@ -51,6 +53,14 @@ struct Local {
 }
 
 impl Tablet {
+    /// Whether it stores rows of a load that is not committed. A split would abort that transaction.
+    pub(crate) fn is_loading(&self) -> bool {
+        let TabletContext { id, data, machine, .. } = &*self.context;
+        let has_loader = || data.snapshot().and_then(|it| in_place::has_loader(&it, *id));
+        machine.with_state(State::is_loading) == Some(true)
+            || !machine.staged().is_empty() && has_loader().unwrap_or(false)
+    }
+
     pub(crate) fn new(context: TabletContext, opened_as: TabletDescriptor) -> Self {
         let state =
             Local { opened_as, wanted: context.machine.wanted, published: None, leader: None };

@@ -291,6 +291,12 @@ pub(crate) fn chunk_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8>
     name
 }
 
+/// The name of the record with the transaction whose chunks are
+/// [hidden rows](crate::spanner::commit::staged::in_place).
+pub(crate) fn loader_record(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"loader".as_slice()].concat()
+}
+
 /// The suffix of the state record's name. It sorts early, so that the state is among the first
 /// records of a Raft snapshot.
 const HEAD: &[u8] = b"/head";

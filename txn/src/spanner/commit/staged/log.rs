@@ -5,11 +5,15 @@ use meridian_storage::StorageError;
 use meridian_truetime::Timestamp;
 
 use super::chunks::Staged;
+use super::in_place;
 use super::packed::{DECODED, Packed};
 use crate::api::{Result, TxnError, TxnId};
 use crate::spanner::command::Outcome;
 use crate::spanner::tablet::apply::Apply;
 use crate::spanner::tablet::state::{State, chunk_record, prepared_record};
+
+/// The record of a chunk that is stored [in place](in_place).
+const IN_PLACE: &[u8] = &[];
 
 /// Validates a chunk as if it were written at the timestamp `min`, and stores it unless it is a
 /// duplicate.
@@ -27,12 +31,14 @@ pub(crate) fn stage(
         return Ok(Ok(min));
     }
     let unpacked = chunk.unpack().expect(DECODED);
-    let outcome = apply.validate(min, &[], &unpacked.mutations().expect(DECODED))?;
+    let mutations = unpacked.mutations().expect(DECODED);
+    let outcome = apply.validate(min, &[], &mutations)?;
     if outcome.is_ok() {
         let stored = apply.state.staged.entry(txn).or_default();
         stored.chunks += 1;
         stored.end = stored.end.max(number + 1);
-        apply.batch.put_record(name, chunk.record());
+        let is_in_place = in_place::try_store(apply, txn, &mutations)?;
+        apply.batch.put_record(name, if is_in_place { IN_PLACE } else { chunk.record() });
     }
     Ok(outcome)
 }
@@ -58,14 +64,21 @@ pub(crate) fn apply_next_chunk(
     let Some(stored) = apply.state.staged.get_mut(&txn) else { return Ok(true) };
     let name = chunk_record(apply.id, txn, stored.written);
     stored.written += 1;
-    let is_last = stored.written >= stored.end;
+    let (is_first, is_last) = (stored.written == 1, stored.written >= stored.end);
     if is_last {
         apply.state.staged.remove(&txn);
         apply.batch.end_load();
     }
+    if is_first {
+        in_place::end(apply, txn, Some(at))?;
+    }
     let chunk = apply.view.record(&name)?.expect("a prepared transaction has all its chunks");
-    let chunk = Packed::from_record(chunk);
-    apply.write(at, Vec::new(), chunk.unpack().expect(DECODED).mutations().expect(DECODED));
+    if chunk == IN_PLACE {
+        apply.state.last_write = at.max(apply.state.last_write);
+    } else {
+        let chunk = Packed::from_record(chunk);
+        apply.write(at, Vec::new(), chunk.unpack().expect(DECODED).mutations().expect(DECODED));
+    }
     apply.batch.delete_record(name);
     Ok(is_last)
 }
@@ -77,19 +90,21 @@ pub(crate) fn discard_unprepared(
 ) -> Result<(), StorageError> {
     for txn in txns {
         if !is_prepared(apply, txn)? {
-            discard(apply, txn);
+            discard(apply, txn)?;
         }
     }
     Ok(())
 }
 
 /// Deletes a transaction's remaining chunks.
-pub(crate) fn discard(apply: &mut Apply<'_>, txn: TxnId) {
+pub(crate) fn discard(apply: &mut Apply<'_>, txn: TxnId) -> Result<(), StorageError> {
     if let Some(stored) = apply.state.staged.remove(&txn) {
+        in_place::end(apply, txn, None)?;
         for number in stored.written..stored.end {
             apply.batch.delete_record(chunk_record(apply.id, txn, number));
         }
     }
+    Ok(())
 }
 
 fn is_prepared(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {

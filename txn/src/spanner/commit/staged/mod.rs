@@ -41,6 +41,7 @@
 //! * The gateway holds all writes until the commit, in memory or in a scratch file, because the
 //!   transaction may read them.
 //! * Each replica writes a [compressed](packed) chunk twice, into its log and as a record, before it writes the rows.
+//!   Only in an empty tablet does it write the rows [at once](in_place) instead of the record.
 //! * The lock on the span also covers the keys between the written ones.
 //! * If a participant has too many locks to log, its vote expires with its leader lease, as
 //!   ordinary votes do.
@@ -49,6 +50,7 @@
 pub(crate) mod chunks;
 pub(crate) mod early;
 pub(crate) mod gateway;
+pub(crate) mod in_place;
 pub(crate) mod leader;
 pub(crate) mod log;
 pub(crate) mod packed;

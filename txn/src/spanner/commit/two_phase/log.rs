@@ -47,7 +47,7 @@ pub(crate) fn resolve(
             apply.write(at, schema, mutations);
         }
         Some(_) => return Ok(()),
-        None => staged::log::discard(apply, txn),
+        None => staged::log::discard(apply, txn)?,
     }
     apply.batch.delete_record(name);
     apply.state.prepared -= 1;
@@ -99,7 +99,7 @@ pub(crate) fn decide(
         }
     } else {
         decided.commit = None;
-        staged::log::discard(apply, txn);
+        staged::log::discard(apply, txn)?;
     }
     apply.put(name, &decided);
     Ok(outcome)

@@ -241,13 +241,19 @@ impl TabletMachine {
             command => (command, view),
         };
         let outcome = match command {
-            Command::Split { key, child, sticky } => match split(state, &key, child, sticky) {
-                Ok(new) => {
-                    record_split(self.id, new, (&key, child), view, batch, events)?;
-                    Ok(state.last_write)
+            Command::Split { key, child, sticky } => {
+                let own = ownership.own(&state.descriptor);
+                match split(state, &key, child, sticky) {
+                    Ok(new) => {
+                        if new.is_some() {
+                            staged::in_place::split(&own, &key, view, batch);
+                        }
+                        record_split(self.id, new, (&key, child), view, batch, events)?;
+                        Ok(state.last_write)
+                    }
+                    Err(refused) => Err(refused),
                 }
-                Err(refused) => Err(refused),
-            },
+            }
             Command::Place { .. }
             | Command::Move { .. }
             | Command::Prefer { .. }
