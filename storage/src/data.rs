@@ -307,6 +307,14 @@ impl DataSnapshot {
         &self.inner.layers.stored.loads
     }
 
+    /// The range, or an empty one if it has only hidden rows. A read then need not step over them.
+    fn unless_hidden<'r>(&self, range: &'r KeyRange) -> &'r KeyRange {
+        static EMPTY: KeyRange = KeyRange { start: Vec::new(), end: Some(Vec::new()) };
+        let is_hidden = self.loads().hides_all_of(range)
+            && self.inner.layers.memtables().all(|memtable| memtable.is_provisional(range));
+        if is_hidden { &EMPTY } else { range }
+    }
+
     /// Lets later snapshots skip a span that holds only deleted rows in this one.
     fn record_deleted(&self, span: Option<Span>) {
         if let Some(span) = span
@@ -391,7 +399,7 @@ impl DataSnapshot {
         at: Timestamp,
         direction: Direction,
     ) -> Result<Scan, StorageError> {
-        reading(|| Scan::new(self.clone(), range, at, direction))
+        reading(|| Scan::new(self.clone(), self.unless_hidden(range), at, direction))
     }
 
     /// Every version of every key of a range: by key, the newest first, tombstones included.
@@ -399,7 +407,7 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn versions(&self, range: &KeyRange) -> Result<Versions, StorageError> {
-        reading(|| Versions::new(self, range, false))
+        reading(|| Versions::new(self, self.unless_hidden(range), false))
     }
 
     /// As [`DataSnapshot::versions`], and also the hidden rows. A copy of the range consists of these versions
@@ -421,7 +429,7 @@ impl DataSnapshot {
         since: Timestamp,
         before: Timestamp,
     ) -> Result<bool, StorageError> {
-        reading(|| scan::changed_between(self, range, since, before))
+        reading(|| scan::changed_between(self, self.unless_hidden(range), since, before))
     }
 
     /// A record.

@@ -17,7 +17,7 @@ use crate::pages::{HEADER, PAGE, PagedFile};
 type Step = fn(&dyn Disk, &mut dyn FnMut(u64, u64)) -> Result<(), StorageError>;
 
 /// The steps from [`OLDEST_FORMAT`] on, in order. `None` converts nothing: format 9 only adds a kind of
-/// log entry and a table of replaced versions, which older versions cannot read.
+/// log entry and the tables of replaced versions and of loads, which older versions cannot read.
 const STEPS: [Option<Step>; (FORMAT_VERSION - OLDEST_FORMAT) as usize] =
     [Some(add_page_checksums), None];
 

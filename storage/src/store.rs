@@ -182,7 +182,8 @@ impl Storage {
     ) -> Result<impl Iterator<Item = Result<(), StorageError>> + Send + use<>, StorageError> {
         let view = self.data.snapshot()?;
         let records = view.records(&[])?.map(|record| record.map(drop));
-        Ok(records.chain(view.versions(&KeyRange::all())?.map(|version| version.map(drop))))
+        Ok(records
+            .chain(view.versions_with_hidden(&KeyRange::all())?.map(|version| version.map(drop))))
     }
 }
 

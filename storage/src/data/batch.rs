@@ -269,6 +269,7 @@ impl WriteBatch {
                 }
             }
         }
+        provisional::note_versions(transaction, self.versions())?;
         if removed > 0 {
             count_removed(transaction, removed)?;
         }

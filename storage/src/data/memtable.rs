@@ -11,10 +11,12 @@ use meridian_truetime::Timestamp;
 use redb::{Key, WriteTransaction};
 
 use super::RECORDS;
-use super::rowkey::{RowKey, encode};
+use super::provisional::{PROVISIONAL, note_versions};
+use super::rowkey::{RowKey, encode, split};
 use super::small_key::SmallKey;
 use super::tables::Tables;
 use crate::compaction::count_removed;
+use crate::range::KeyRange;
 
 /// About how much memory an entry takes beside its key and value.
 pub(super) const ENTRY_OVERHEAD: usize = 96;
@@ -99,9 +101,17 @@ impl Memtable {
         within.map(|(name, value)| (name.clone(), value.clone()))
     }
 
+    /// Whether all its versions in a range are provisional rows.
+    pub(super) fn is_provisional(&self, range: &KeyRange) -> bool {
+        let from = self.rows.range(Position::of(&range.start, Timestamp::MAX)..);
+        let versions = from.map(|(position, _)| split(&position.0));
+        versions.take_while(|(key, _)| range.contains(key)).all(|(_, ts)| ts == PROVISIONAL)
+    }
+
     pub(super) fn write_to(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let versions = self.rows.iter().map(|(position, value)| (&*position.0, value.as_deref()));
         Tables::open(transaction)?.put_sorted(&versions.collect::<Vec<_>>())?;
+        note_versions(transaction, self.rows.keys().map(|position| split(&position.0)))?;
         let mut records = transaction.open_table(RECORDS)?;
         let mut removed = 0;
         for (name, value) in &self.records {

@@ -10,18 +10,21 @@
 //! - A provisional row is the oldest version of its key, so the placeholder sorts where the timestamp would.
 //! - The listed ranges do not overlap. Outside them, the placeholder is an ordinary timestamp.
 //! - A range stays listed until it is cleared or loaded again.
+//! - A hidden range is marked as *unmixed* only while the file has no other version in it. Reads skip such a
+//!   range instead of stepping over its rows.
 
 use meridian_truetime::Timestamp;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
 
 use super::rowkey::compare_bytes;
+use super::tables::Tables;
 use crate::range::KeyRange;
 
 /// The stored timestamp of provisional rows.
 pub(super) const PROVISIONAL: Timestamp = Timestamp::from_nanos(2);
 
-/// The end of a range, and the commit timestamp of its rows.
-type Fields = (Option<&'static [u8]>, Option<u64>);
+/// The end of a range, the commit timestamp of its rows, and whether it is unmixed.
+type Fields = (Option<&'static [u8]>, Option<u64>, bool);
 
 /// By the first keys of the ranges. A file lacks it until it is first changed.
 const LOADS: TableDefinition<&[u8], Fields> = TableDefinition::new("loads");
@@ -32,6 +35,7 @@ struct Load {
     range: KeyRange,
     /// `None` while the rows are hidden.
     commit: Option<Timestamp>,
+    is_unmixed: bool,
 }
 
 impl Load {
@@ -41,9 +45,13 @@ impl Load {
     }
 }
 
-/// The contents of the table, in key order.
+/// The contents of the table.
 #[derive(Debug, Default)]
-pub(super) struct Loads(Vec<Load>);
+pub(super) struct Loads {
+    /// In key order.
+    all: Vec<Load>,
+    unmixed: Vec<KeyRange>,
+}
 
 /// The place of the range that a reader has used last, which saves a scan the search for each row.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,11 +68,22 @@ impl Loads {
     fn read(table: &impl ReadableTable<&'static [u8], Fields>) -> Result<Self, redb::Error> {
         let loads = table.iter()?.map(|entry| {
             let (start, fields) = entry?;
-            let (end, commit) = fields.value();
+            let (end, commit, is_unmixed) = fields.value();
             let range = KeyRange::new(start.value(), end.map(<[u8]>::to_vec));
-            Ok(Load { range, commit: commit.map(Timestamp::from_nanos) })
+            Ok(Load { range, commit: commit.map(Timestamp::from_nanos), is_unmixed })
         });
-        loads.collect::<Result<_, redb::Error>>().map(Self)
+        let all: Vec<_> = loads.collect::<Result<_, redb::Error>>()?;
+        let unmixed = all.iter().filter(|it| it.is_unmixed).map(|it| it.range.clone()).collect();
+        Ok(Self { all, unmixed })
+    }
+
+    fn of(transaction: &WriteTransaction) -> Result<Self, redb::Error> {
+        Self::read(&transaction.open_table(LOADS)?)
+    }
+
+    /// Whether the file has only hidden rows in a range.
+    pub(super) fn hides_all_of(&self, range: &KeyRange) -> bool {
+        self.unmixed.iter().any(|it| it.contains_range(range))
     }
 
     /// The timestamp of the version that is stored under `stored`, or `None` if it is hidden.
@@ -78,10 +97,10 @@ impl Loads {
     }
 
     fn translate(&self, key: &[u8], hint: &mut Hint) -> Option<Timestamp> {
-        let containing = |place: usize| self.0.get(place).filter(|load| load.contains(key));
+        let containing = |place: usize| self.all.get(place).filter(|load| load.contains(key));
         let load = containing(hint.0).or_else(|| {
             hint.0 =
-                self.0.partition_point(|it| it.range.start.as_slice() <= key).checked_sub(1)?;
+                self.all.partition_point(|it| it.range.start.as_slice() <= key).checked_sub(1)?;
             containing(hint.0)
         });
         load.map_or(Some(PROVISIONAL), |load| load.commit)
@@ -89,7 +108,7 @@ impl Loads {
 
     /// The parts of a range in which provisional rows are hidden.
     pub(super) fn hidden_in(&self, range: &KeyRange) -> Vec<KeyRange> {
-        let hidden = self.0.iter().filter(|it| it.commit.is_none() && it.range.overlaps(range));
+        let hidden = self.all.iter().filter(|it| it.commit.is_none() && it.range.overlaps(range));
         hidden.map(|load| load.range.intersect(range)).collect()
     }
 }
@@ -97,7 +116,25 @@ impl Loads {
 /// Lists a range whose provisional rows are hidden.
 pub(super) fn hide(transaction: &WriteTransaction, range: &KeyRange) -> Result<(), redb::Error> {
     unlist(transaction, range)?;
-    list(transaction, range, None)
+    let is_unmixed = Tables::open(transaction)?.is_vacant(range)?;
+    list(transaction, Load { range: range.clone(), commit: None, is_unmixed })
+}
+
+/// Marks the hidden ranges that have received other versions. Call it for all versions that the file gets.
+pub(super) fn note_versions<'k>(
+    transaction: &WriteTransaction,
+    versions: impl Iterator<Item = (&'k [u8], Timestamp)>,
+) -> Result<(), redb::Error> {
+    let mut unmixed = Loads::of(transaction)?.unmixed;
+    if unmixed.is_empty() {
+        return Ok(());
+    }
+    for (key, _) in versions.filter(|(_, ts)| *ts != PROVISIONAL) {
+        for range in unmixed.extract_if(.., |range| range.contains(key)) {
+            list(transaction, Load { range, commit: None, is_unmixed: false })?;
+        }
+    }
+    Ok(())
 }
 
 /// Gives the hidden rows of a range a timestamp.
@@ -106,7 +143,10 @@ pub(super) fn publish(
     range: &KeyRange,
     at: Timestamp,
 ) -> Result<(), redb::Error> {
-    unlist_hidden(transaction, range)?.iter().try_for_each(|it| list(transaction, it, Some(at)))
+    let published = |range| Load { range, commit: Some(at), is_unmixed: false };
+    unlist_hidden(transaction, range)?
+        .into_iter()
+        .try_for_each(|it| list(transaction, published(it)))
 }
 
 /// Removes the hidden parts of a range from the table, and returns them.
@@ -114,28 +154,26 @@ pub(super) fn unlist_hidden(
     transaction: &WriteTransaction,
     range: &KeyRange,
 ) -> Result<Vec<KeyRange>, redb::Error> {
-    let hidden = Loads::read(&transaction.open_table(LOADS)?)?.hidden_in(range);
+    let hidden = Loads::of(transaction)?.hidden_in(range);
     hidden.iter().try_for_each(|part| unlist(transaction, part))?;
     Ok(hidden)
 }
 
 /// Removes a range from the table. Listed ranges keep their parts outside it.
 pub(super) fn unlist(transaction: &WriteTransaction, range: &KeyRange) -> Result<(), redb::Error> {
-    let Loads(loads) = Loads::read(&transaction.open_table(LOADS)?)?;
-    for load in loads.iter().filter(|load| load.range.overlaps(range)) {
+    for load in Loads::of(transaction)?.all.iter().filter(|load| load.range.overlaps(range)) {
         transaction.open_table(LOADS)?.remove(load.range.start.as_slice())?;
-        load.range.without(range).iter().try_for_each(|it| list(transaction, it, load.commit))?;
+        for range in load.range.without(range) {
+            list(transaction, Load { range, ..*load })?;
+        }
     }
     Ok(())
 }
 
-fn list(
-    transaction: &WriteTransaction,
-    range: &KeyRange,
-    commit: Option<Timestamp>,
-) -> Result<(), redb::Error> {
+fn list(transaction: &WriteTransaction, load: Load) -> Result<(), redb::Error> {
+    let Load { range, commit, is_unmixed } = load;
     if !range.is_empty() {
-        let fields = (range.end.as_deref(), commit.map(Timestamp::as_nanos));
+        let fields = (range.end.as_deref(), commit.map(Timestamp::as_nanos), is_unmixed);
         transaction.open_table(LOADS)?.insert(range.start.as_slice(), fields)?;
     }
     Ok(())

@@ -171,6 +171,10 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
+    pub(super) fn is_vacant(&self, range: &KeyRange) -> Result<bool, redb::Error> {
+        Ok(first_from(&self.rows, &range.start)?.is_none_or(|it| !range.contains(split(&it).0)))
+    }
+
     /// Removes all versions of a range, and returns their size.
     pub(super) fn clear(&mut self, range: &KeyRange) -> Result<u64, redb::Error> {
         self.retain(range, (Timestamp::MAX, None), |_, _, _| Ok(false))

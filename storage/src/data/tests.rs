@@ -360,6 +360,19 @@ proptest! {
 }
 
 #[test]
+fn reads_do_not_step_over_the_rows_of_an_uncommitted_load() {
+    in_virtual_time(|env, disk| async move {
+        let (store, all, mut batch) = (open(&env, &disk), KeyRange::all(), WriteBatch::new());
+        batch.hide_provisional(all.clone());
+        (0..1_000_u32).for_each(|key| batch.put_provisional(&key.to_be_bytes(), b"row"));
+        store.commit(batch).expect("no fault");
+        let (snapshot, before) = (store.snapshot().expect("readable"), merge::STEPS.get());
+        check(&snapshot, &Model::new(), &[0; 4], &all, at(5));
+        assert!(merge::STEPS.get() - before < 20, "{}", merge::STEPS.get() - before);
+    });
+}
+
+#[test]
 fn a_flush_outlives_a_crash_and_a_commit_alone_does_not() {
     in_virtual_time(|env, disk| async move {
         let store = open(&env, &disk);

@@ -43,7 +43,8 @@ pub struct DirectLoad<'t> {
 }
 
 impl Transaction {
-    /// Starts to fill a new, empty tablet whose `range` the transaction has [locked](Self::lock).
+    /// Starts to fill a new, empty tablet whose `range` the transaction has [locked](Self::lock), and not
+    /// written to.
     ///
     /// No rollback removes the rows, and reads at any timestamp may see them. The caller must therefore
     /// ensure that others use the tablet only at or after this transaction's commit, and that nobody uses it

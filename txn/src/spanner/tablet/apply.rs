@@ -100,7 +100,7 @@ pub(crate) fn validate(
     }
     // If no key in their range has a version, no insert is a duplicate.
     if let Some(span) = &span
-        && view.first_key(span)?.is_none()
+        && view.is_vacant(span)?
     {
         return Ok(Ok(at));
     }

@@ -6,6 +6,8 @@
 //!
 //! Each replica decides for itself. The log, the replicated state and what reads see are the same either way,
 //! so a replica that stores a chunk as a record does not diverge. A Raft snapshot carries both forms.
+//!
+//! Removing the hidden rows is one storage batch, as for a dropped tablet. It delays the node's flushes.
 
 use meridian_storage::{DataSnapshot, KeyRange, StorageError, TabletId, WriteBatch};
 use meridian_truetime::Timestamp;
