@@ -36,6 +36,8 @@ where
         let began = node.env().moment();
         match attempt(peer).await {
             Ok(done) => return Ok(done),
+            // The replica has not applied a merge yet, so routing the read again would only repeat this.
+            Err(TxnError::Moved { known, .. }) if is_outdated(node, tablet, &known) => {}
             Err(TxnError::Moved { tablet, known }) => {
                 node.tablet_map.learn(known.iter().cloned().map(DirectoryRow::Live));
                 return Err(TxnError::Moved { tablet, known });
@@ -56,6 +58,12 @@ where
         }
     }
     node.at_leader(tablet, attempt).await
+}
+
+/// Whether the tablet map has a later descriptor of `tablet` than the one among those that a replica has sent.
+fn is_outdated(node: &Node, tablet: TabletId, known: &[TabletDescriptor]) -> bool {
+    let mapped = node.tablet_map.with_descriptor(tablet, |it| it.generation);
+    known.iter().any(|it| it.id == tablet && Some(it.generation) < mapped)
 }
 
 /// See [`Node::at_lease_holder`].

@@ -858,3 +858,24 @@ fn an_idle_leader_that_is_cut_off_or_replaced_closes_nothing_above_later_writes(
         });
     }
 }
+
+#[test]
+fn a_read_passes_over_a_replica_that_has_not_applied_a_merge() {
+    run(1, "us-eu-3", Duration::from_millis(1), |cluster| async move {
+        cluster.create_tablet(1).await;
+        let node = cluster.node(1);
+        node.refresh_directory().await.expect("read");
+        let left = async || node.tablets(&table_range(TABLE)).await.expect("listed").remove(0);
+        node.split(key(5)).await.expect("split");
+        let before = left().await;
+        node.merge(TABLET).await.expect("merged");
+        for (descriptor, lags) in [(before, true), (left().await, false)] {
+            let moved = TxnError::Moved { tablet: TABLET, known: vec![descriptor] };
+            let attempt = |peer| {
+                std::future::ready(if peer == node.id() { Err(moved.clone()) } else { Ok(()) })
+            };
+            let read = node.at_nearest(TABLET, attempt).await;
+            assert_eq!(read, if lags { Ok(()) } else { Err(moved) });
+        }
+    });
+}

@@ -178,8 +178,9 @@ impl Node {
     }
 
     /// Calls `attempt` for each replica of a tablet, nearest first, until one succeeds, and finally
-    /// falls back to [`Node::at_leader`]. It moves to the next replica after `TxnError::Damaged`
-    /// and the errors that `at_leader` retries, and stops at any other error.
+    /// falls back to [`Node::at_leader`]. It moves to the next replica after `TxnError::Damaged`, after
+    /// `TxnError::Moved` from a replica that lags behind the tablet map, and after the errors that
+    /// `at_leader` retries. It stops at any other error.
     ///
     /// # Errors
     /// The last attempt's error.
