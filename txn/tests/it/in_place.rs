@@ -12,8 +12,8 @@ use crate::cluster::{Cluster, Setup, TABLE, key, run_setup};
 use crate::kv::{put, scan, scan_at};
 use crate::large::{CHUNK_BYTES, KEYS, spill_after, write_all};
 
-/// The last row shares its chunk with a deletion, so it is staged.
-const ROWS: usize = KEYS as usize - 1;
+/// All but the last of the keys. That one shares its chunk with a deletion, so it is staged.
+const ROWS: usize = 39;
 
 fn with_empty_tablet<T: Future<Output = ()>>(setup: Setup, test: impl FnOnce(Arc<Cluster>) -> T) {
     run_setup(Setup { piece: CHUNK_BYTES, ..setup }, |cluster| async move {
