@@ -2,8 +2,7 @@
 //!
 //! A bulk load into an empty range stores each row once, under the placeholder [`PROVISIONAL`]. A small table
 //! says what the placeholder means in that range: at first that the rows are hidden, and after the commit that
-//! they have its timestamp. Reads translate it, so publishing a load changes no row. Pebble gives an ingested
-//! file its sequence number in the same way.
+//! they have its timestamp. Reads translate it, so publishing a load changes no row.
 //!
 //! # Invariants
 //!

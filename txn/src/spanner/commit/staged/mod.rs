@@ -24,6 +24,7 @@
 //!   nor merged. A coordinator with staged writes is also one of its own participants, so it keeps
 //!   the decision until those writes are applied.
 //! * *Fairness.* Every entry is small, so heartbeats, leases and other tablets get their turn in between.
+//!   The exception is the entry that aborts a load [in place](in_place), which removes all its rows.
 //! * *Validation.* A chunk is validated and accepted only while the transaction has the span
 //!   locked. Preparing checks, by the [lock epoch](crate::api::LockEpoch), that this lock was never
 //!   lost. The rows cannot have changed, so the prepare entry does not validate the chunks again.
