@@ -22,6 +22,7 @@ mod lists;
 mod one_entry;
 mod paper;
 mod processes;
+mod retention;
 mod schema;
 mod spares;
 mod stale;

@@ -9,22 +9,18 @@ use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, seeds};
 use meridian_txn::failpoints::CLOSED_TOGETHER;
-use meridian_txn::{
-    CommitProtocol, Mutation, Node, ReadAt, ReadSet, ScanRequest, TabletStatus, TxnError,
-    table_range,
-};
+use meridian_txn::{Node, ReadAt, ScanRequest, TabletStatus, TxnError, table_range};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::bank::{self, ACCOUNTS, TOTAL, account, transfers};
 use crate::chaos::{NODES, gateway, under_faults};
-use crate::checks::settle;
-use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup, write};
+use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
 use crate::kv::{put, scan_at};
 
-const TABLET: TabletId = TabletId::new(2);
+pub const TABLET: TabletId = TabletId::new(2);
 
-fn millis(millis: u64) -> Duration {
+pub fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
@@ -33,20 +29,20 @@ fn number_of(row: Option<&meridian_txn::Row>) -> Option<u64> {
 }
 
 /// A key as it was at a timestamp, from the nearest replica.
-async fn get_at(node: &Node, k: u64, at: Timestamp) -> Result<Option<u64>, TxnError> {
+pub async fn get_at(node: &Node, k: u64, at: Timestamp) -> Result<Option<u64>, TxnError> {
     let rows = node.get_stale(TABLET, vec![key(k)], at).await?;
     Ok(number_of(rows[0].as_ref()))
 }
 
 /// The same, from this node's replica or not at all.
-async fn get_here(node: &Node, k: u64, at: Timestamp) -> Result<Option<u64>, TxnError> {
+pub async fn get_here(node: &Node, k: u64, at: Timestamp) -> Result<Option<u64>, TxnError> {
     let read = node.open_stale(TABLET, at, &KeyRange::point(key(k))).await?;
     let version = read.snapshot.get(&key(k), read.at).expect("readable");
     let value = version.and_then(|version| version.value);
     Ok(value.map(|value| u64::from_be_bytes(value.try_into().expect("eight bytes"))))
 }
 
-async fn know_the_tablets(cluster: &Cluster) {
+pub async fn know_the_tablets(cluster: &Cluster) {
     for number in cluster.running() {
         cluster.node(number).refresh_directory().await.expect("read");
     }
@@ -383,220 +379,6 @@ fn a_tablet_that_is_absorbed_closes_nothing_more() {
         }
         println!("{reads} timestamps");
         assert!(reads > 30, "{reads}");
-    });
-}
-
-fn keeps(retention: Duration) -> Setup {
-    Setup { topology: "us-eu-3", epsilon: millis(4), retention, ..Setup::default() }
-}
-
-/// How many versions of a key each running node has.
-fn versions(cluster: &Cluster, k: u64) -> Vec<usize> {
-    let range = KeyRange::point(key(k));
-    cluster.running().into_iter().map(|number| cluster.versions(number, &range)).collect()
-}
-
-#[test]
-fn old_versions_go_and_what_is_within_the_retention_period_stays() {
-    run_setup(keeps(Duration::from_secs(4)), |cluster| async move {
-        cluster.create_tablet(1).await;
-        know_the_tablets(&cluster).await;
-        let [leader, far] = [1, 3].map(|number| cluster.node(number));
-        let mut written = Vec::new();
-        for value in 1..=60 {
-            written.push((put(&leader, 1, value).await.expect("written"), value));
-            if value == 10 {
-                put(&leader, 2, 7).await.expect("written");
-            }
-            leader.env().sleep(millis(100)).await;
-        }
-        // What is a moment old is there, what is older goes in time, and how old it is one is told.
-        let (mut served, mut refused) = (0, 0);
-        for (at, value) in &written {
-            let age = far.clock().now().latest.since(*at);
-            match get_at(&far, 1, *at).await {
-                Ok(found) => {
-                    assert_eq!(found, Some(*value));
-                    served += 1;
-                }
-                Err(TxnError::TooOld { horizon, .. }) => {
-                    assert!(horizon > *at && age > Duration::from_secs(4), "{age:?}");
-                    assert_eq!(
-                        get_at(&far, 1, horizon).await.map(|found| found >= Some(*value)),
-                        Ok(true)
-                    );
-                    refused += 1;
-                }
-                Err(error) => panic!("{error}"),
-            }
-        }
-        println!("{served} were served, {refused} were too old");
-        assert!(served >= 20 && refused >= 10, "{served} were served, {refused} were too old");
-        let (first, _) = written[0];
-        let at = ReadAt::Exact(first);
-        let at_leader = leader.get(TABLET, vec![key(1)], at).await;
-        assert!(matches!(at_leader, Err(TxnError::TooOld { .. })), "{at_leader:?}");
-        for number in 1..=3 {
-            let here = get_here(&cluster.node(number), 1, first).await;
-            assert!(matches!(here, Err(TxnError::TooOld { .. })), "{here:?}");
-        }
-        leader.env().sleep(Duration::from_secs(6)).await;
-        assert_eq!(versions(&cluster, 1), [1, 1, 1], "on every replica");
-        assert_eq!(versions(&cluster, 2), [1, 1, 1]);
-        // The tablet is quiet since: everything from its last write on can be read, for ever.
-        leader.env().sleep(Duration::from_secs(20)).await;
-        let (last, value) = written[59];
-        assert_eq!(get_at(&far, 1, last).await, Ok(Some(value)));
-        assert_eq!(get_at(&far, 2, last).await, Ok(Some(7)));
-    });
-}
-
-#[test]
-fn a_long_read_keeps_what_it_reads_but_not_for_ever() {
-    let retention = Duration::from_secs(4);
-    run_setup(keeps(retention), |cluster| async move {
-        cluster.create_tablet(1).await;
-        know_the_tablets(&cluster).await;
-        let [leader, far] = [1, 3].map(|number| cluster.node(number));
-        let then = put(&leader, 1, 1).await.expect("written");
-        let reading = far.readers().read_at(then);
-        for value in 2..=20 {
-            put(&leader, 1, value).await.expect("written");
-            leader.env().sleep(retention / 4).await;
-        }
-        assert_eq!(get_at(&far, 1, then).await, Ok(Some(1)), "it goes on");
-        drop(reading);
-        leader.env().sleep(retention * 3).await;
-        let over = get_at(&far, 1, then).await;
-        assert!(matches!(over, Err(TxnError::TooOld { .. })), "{over:?}");
-        assert_eq!(versions(&cluster, 1), [1, 1, 1]);
-        // Somebody forgets a session.
-        let then = put(&leader, 1, 21).await.expect("written");
-        let _forgotten = far.readers().read_at(then);
-        put(&leader, 1, 22).await.expect("written");
-        leader.env().sleep(retention * 22).await;
-        assert_eq!(get_at(&far, 1, then).await, Ok(Some(21)));
-        leader.env().sleep(retention * 5).await;
-        let over = get_at(&far, 1, then).await;
-        assert!(matches!(over, Err(TxnError::TooOld { .. })), "{over:?}");
-    });
-}
-
-/// Its gateway can't be asked for what it reads.
-#[test]
-fn who_is_cut_off_for_a_moment_goes_on_reading_and_who_is_gone_holds_nobody_up() {
-    let retention = Duration::from_secs(40);
-    run_setup(keeps(retention), |cluster| async move {
-        cluster.create_tablet(1).await;
-        know_the_tablets(&cluster).await;
-        let [leader, far] = [1, 3].map(|number| cluster.node(number));
-        let then = put(&leader, 1, 1).await.expect("written");
-        let _reading = far.readers().read_at(then);
-        put(&leader, 1, 2).await.expect("written");
-        leader.env().sleep(retention - Duration::from_secs(2)).await;
-        // Once in this time its leader wants to collect.
-        cluster.network.cut_one_way(NodeId::new(3), NodeId::new(1));
-        leader.env().sleep(retention / 4).await;
-        cluster.network.heal();
-        leader.env().sleep(retention).await;
-        assert_eq!(get_at(&far, 1, then).await, Ok(Some(1)));
-        cluster.crash(3, 1).await;
-        leader.env().sleep(retention).await;
-        let over = get_at(&leader, 1, then).await;
-        assert!(matches!(over, Err(TxnError::TooOld { .. })), "{over:?}");
-    });
-}
-
-#[test]
-fn what_was_deleted_goes_and_nothing_is_logged_for_who_rests() {
-    run_setup(keeps(Duration::from_secs(4)), |cluster| async move {
-        cluster.create_tablet(1).await;
-        know_the_tablets(&cluster).await;
-        let node = cluster.node(1);
-        for k in 0..10 {
-            put(&node, k, 1).await.expect("written");
-        }
-        let logged = || cluster.replicas()[&TABLET][0].last_index;
-        let before = logged();
-        node.env().sleep(Duration::from_secs(20)).await;
-        assert_eq!(logged(), before, "there is nothing to collect");
-        let txn = node.begin(None, CommitProtocol::CommitWait, Timestamp::MIN);
-        for k in 5..10 {
-            txn.delete(key(k));
-        }
-        let deleted = txn.commit().await.expect("committed");
-        assert_eq!(scan_at(&node, deleted.prev()).await.map(|rows| rows.len()), Ok(10));
-        node.env().sleep(Duration::from_secs(12)).await;
-        for k in 0..10 {
-            assert_eq!(versions(&cluster, k), [usize::from(k < 5); 3], "key {k}");
-        }
-        assert_eq!(scan_at(&node, deleted).await.map(|rows| rows.len()), Ok(5));
-        let before = scan_at(&node, deleted.prev()).await;
-        assert!(matches!(before, Err(TxnError::TooOld { .. })), "{before:?}");
-        let before = logged();
-        node.env().sleep(Duration::from_secs(20)).await;
-        assert_eq!(logged(), before, "nobody has written to it since");
-    });
-}
-
-#[test]
-fn splits_inherit_the_horizon_and_merges_take_the_later_one() {
-    run_setup(keeps(Duration::from_secs(4)), |cluster| async move {
-        cluster.create_tablet(1).await;
-        let node = cluster.node(1);
-        let mut written = Vec::new();
-        for value in 1..=20 {
-            written.push(put(&node, 1, value).await.expect("written"));
-            put(&node, 9, value).await.expect("written");
-        }
-        node.env().sleep(Duration::from_secs(12)).await;
-        let right = node.split(key(5)).await.expect("split");
-        know_the_tablets(&cluster).await;
-        let read =
-            async |tablet, k| node.get(tablet, vec![key(k)], ReadAt::Exact(written[10])).await;
-        for (tablet, k) in [(TABLET, 1), (right, 9)] {
-            let read = read(tablet, k).await;
-            assert!(matches!(read, Err(TxnError::TooOld { .. })), "{read:?}");
-        }
-        // Only the right one goes on.
-        let at = put(&node, 9, 21).await.expect("written");
-        for value in 22..=25 {
-            put(&node, 9, value).await.expect("written");
-        }
-        node.env().sleep(Duration::from_secs(12)).await;
-        node.merge(TABLET).await.expect("merged");
-        know_the_tablets(&cluster).await;
-        let read = node.get(TABLET, vec![key(1), key(9)], ReadAt::Exact(at)).await;
-        assert!(matches!(read, Err(TxnError::TooOld { .. })), "{read:?}");
-        let now = scan_at(&node, node.clock().now().earliest).await;
-        assert_eq!(now, Ok(vec![(1, 20), (9, 25)]));
-        settle(&cluster).await;
-    });
-}
-
-/// A write that was computed from a range as it was before what was deleted there left no trace.
-#[test]
-fn what_was_computed_from_the_distant_past_is_not_written() {
-    run_setup(keeps(Duration::from_secs(2)), |cluster| async move {
-        cluster.create_tablet(1).await;
-        let node = cluster.node(1);
-        put(&node, 1, 1).await.expect("written");
-        let before = put(&node, 9, 1).await.expect("written");
-        let txn = node.begin(None, CommitProtocol::CommitWait, Timestamp::MIN);
-        txn.delete(key(9));
-        txn.commit().await.expect("committed");
-        put(&node, 1, 2).await.expect("written");
-        node.env().sleep(Duration::from_secs(8)).await;
-        assert_eq!(versions(&cluster, 9), [0, 0, 0]);
-        let range = KeyRange { start: key(5), end: Some(key(20)) };
-        let write = |at| {
-            let reads = ReadSet { at, keys: Vec::new(), ranges: vec![range.clone()] };
-            write(reads, vec![Mutation::Put { key: key(2), value: vec![0; 8] }])
-        };
-        assert_eq!(node.write(write(before)).await, Err(TxnError::Conflict));
-        let now = ReadAt::strong(node.clock().now());
-        let (at, _) = node.get(TABLET, vec![key(9)], now).await.expect("read");
-        node.write(write(at)).await.expect("written");
     });
 }
 
