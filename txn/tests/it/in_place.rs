@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_storage::{NodeId, TabletId};
+use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::{CommitProtocol, SplitOptions, Transaction, TxnError, Wait, table_range};
 
@@ -162,5 +162,31 @@ fn hidden_rows_cause_no_automatic_split() {
         txn.commit().await.expect("committed");
         pause(&cluster, 60).await;
         assert!(cluster.node(1).tablets(&table_range(TABLE)).await.expect("listed").len() > 1);
+    });
+}
+
+/// A merge brings the garbage, because the loader has locked its whole tablet.
+#[test]
+fn garbage_collection_waits_for_the_end_of_a_load() {
+    let setup = Setup { retention: Duration::from_secs(8), ..Setup::default() };
+    with_empty_tablet(setup, |cluster| async move {
+        let (node, beside) = (cluster.node(1), KEYS * 2);
+        node.split(key(beside)).await.expect("split");
+        for number in 1..=3 {
+            put(&node, beside, number).await.expect("written");
+        }
+        let txn = node.begin(None, CommitProtocol::CommitWait, Timestamp::MIN);
+        let loaded = KeyRange::new(table_range(TABLE).start, Some(key(beside)));
+        txn.lock(&loaded, Wait::Forever).await.expect("locked");
+        write_all(&txn, 7);
+        spill_after(&txn, KEYS);
+        pause(&cluster, 1).await;
+        node.merge(TabletId::new(2)).await.expect("merged");
+        let versions = || cluster.versions(1, &KeyRange::point(key(beside)));
+        pause(&cluster, 30).await;
+        assert_eq!((hidden_rows(&cluster, 1), versions()), (ROWS, 3));
+        drop(txn);
+        pause(&cluster, 30).await;
+        assert_eq!((hidden_rows(&cluster, 1), versions()), (0, 1));
     });
 }
