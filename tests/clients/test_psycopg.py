@@ -12,7 +12,7 @@ from psycopg.types.json import Jsonb
 
 from conftest import ADDRESS
 
-UTC = dt.timezone.utc
+UTC = dt.UTC
 VALUES = {
     "smallint": -5,
     "integer": 2**31 - 1,
