@@ -16,7 +16,7 @@ pub(crate) fn mixed(number: u64) -> u64 {
 /// Every step is invertible on the numbers below the next power of two. The steps are repeated until
 /// the result is in range (cycle walking), on average less than twice.
 pub(crate) fn permuted(mut number: u64, count: u64) -> u64 {
-    let bits = u64::BITS - ((count - 1) | 1).leading_zeros();
+    let bits = ((count - 1) | 1).bit_width();
     let mask = u64::MAX >> (u64::BITS - bits);
     loop {
         for round in 1..=3 {

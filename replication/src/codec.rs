@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// Encodes a message or record of this crate.
 pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Bytes> {
-    postcard::to_extend(value, Vec::with_capacity(64))
+    postcard::serialize_with_flavor(value, Vec::with_capacity(64))
         .map(Bytes::from)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }

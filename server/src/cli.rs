@@ -233,7 +233,7 @@ impl Invocation {
             clock_offset: clock_offset.copied().unwrap_or_default(),
             clients: clients.unwrap_or_default(),
             sim: sim.transpose().unwrap_or_else(|error| error.exit()).unwrap_or_default(),
-            check: check.map(CheckLevels::from_matches).unwrap_or_default(),
+            check: check.map_or_default(CheckLevels::from_matches),
             concurrency: ConcurrencyArgs::from_matches(cluster)
                 .unwrap_or_else(|error| error.exit()),
         }

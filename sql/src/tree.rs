@@ -6,7 +6,7 @@
 #![expect(clippy::disallowed_methods, reason = "these are the adapters")]
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeContainer};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
 /// Defines methods that forward to the named methods of `$owner`.
@@ -44,8 +44,28 @@ pub(crate) trait PlanTree: Into<LogicalPlan> {
         rewrite_all_up(LogicalPlan) => transform_up_with_subqueries;
         rewrite_all_down(LogicalPlan) => transform_down_with_subqueries;
         rewrite_subqueries(LogicalPlan) => map_subqueries;
-        rewrite_expressions(Expr) => map_expressions;
     });
+
+    /// DataFusion's `map_expressions`, except that a projection keeps its schema, as other nodes do. So
+    /// an expression may name a column that the caller then adds to the input.
+    fn rewrite_expressions(
+        self,
+        mut rewrite: impl FnMut(Expr) -> Result<Transformed<Expr>>,
+    ) -> Result<Transformed<LogicalPlan>> {
+        rewrite_expressions(self.into(), &mut rewrite)
+    }
 }
 
 impl PlanTree for LogicalPlan {}
+
+fn rewrite_expressions(
+    plan: LogicalPlan,
+    rewrite: &mut dyn FnMut(Expr) -> Result<Transformed<Expr>>,
+) -> Result<Transformed<LogicalPlan>> {
+    let LogicalPlan::Projection(mut select) = plan else { return plan.map_expressions(rewrite) };
+    let rewritten = std::mem::take(&mut select.expr).map_elements(rewrite)?;
+    Ok(rewritten.update_data(|expressions| {
+        select.expr = expressions;
+        LogicalPlan::Projection(select)
+    }))
+}

@@ -5,7 +5,9 @@
 //! reads the whole file. A file therefore counts the bytes that were removed from it, and is compacted
 //! only if they are a large part of it.
 
-use redb::{ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use redb::{
+    CompactionMode, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction,
+};
 
 use crate::database::{OpenFile, catching_panics, open_existing};
 use crate::disk::Disk;
@@ -72,7 +74,7 @@ fn compact(mut file: OpenFile) -> Result<(), redb::Error> {
     // This reads every page. Damage must be met before the first commit of the compaction, which drops the
     // saved free lists; without them, opening the file reads every page too.
     file.database.begin_write()?.stats()?;
-    file.database.compact()?;
+    file.database.compact(CompactionMode::Balanced)?;
     let mut transaction = file.database.begin_write()?;
     transaction.set_quick_repair(true);
     transaction.open_table(REMOVED)?.insert((), 0)?;

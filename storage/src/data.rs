@@ -60,7 +60,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use meridian_truetime::events::StorageFile;
 use meridian_truetime::{Env, Timestamp};
-use redb::{Database, TableDefinition};
+use redb::{Database, ReadableTable, TableDefinition};
 
 pub use self::batch::WriteBatch;
 use self::deleted::{DeletedSpans, Span};
@@ -372,7 +372,11 @@ impl DataSnapshot {
     }
 
     /// The newest version of a key at or below `at`, with its timestamp.
-    fn find(&self, key: &[u8], at: Timestamp) -> Result<Option<(Timestamp, Entry)>, StorageError> {
+    fn find(
+        &self,
+        key: &[u8],
+        at: Timestamp,
+    ) -> Result<Option<(Timestamp, Entry<'_>)>, StorageError> {
         let found = reading(|| merge::find(&self.inner.layers, key, at))?;
         // No version lies below a provisional row, so the search ends if that is not visible.
         Ok(found.and_then(|entry| {

@@ -10,6 +10,8 @@ use std::fmt::Debug;
 use std::io;
 use std::pin::Pin;
 
+use redb::BackendError;
+
 pub use folder::FolderDisk;
 pub use simulated::{DiskFaults, SimulatedDisk};
 
@@ -130,23 +132,23 @@ fn copy(from: &dyn DiskFile, to: &dyn DiskFile) -> io::Result<()> {
 pub(crate) struct EngineFile(pub(crate) Box<dyn DiskFile>);
 
 impl redb::StorageBackend for EngineFile {
-    fn len(&self) -> io::Result<u64> {
-        self.0.length()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.length()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read(offset, out)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_length(length)
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_length(length)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write(offset, data)?)
     }
 }

@@ -17,7 +17,7 @@ pub(crate) const OLDEST_FORMAT: u32 = 7;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
     /// Another process, or another node of this process, has the disk open.
-    #[error("{place} is in use by another node{}", .holder.map(|p| format!(" (process {p})")).unwrap_or_default())]
+    #[error("{place} is in use by another node{}", .holder.map_or_default(|p| format!(" (process {p})")))]
     InUse {
         /// The folder.
         place: String,

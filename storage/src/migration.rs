@@ -125,5 +125,5 @@ fn copy_pages(
         new.write(offset, chunk)?;
         copied(size as u64);
     }
-    new.sync_data()
+    Ok(new.sync_data()?)
 }

@@ -31,6 +31,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use meridian_truetime::mutants;
+use redb::BackendError;
 
 use crate::disk::{DiskFile, Stall};
 use crate::error::StorageError;
@@ -255,18 +256,18 @@ impl PagedFile {
 }
 
 impl redb::StorageBackend for PagedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok((self.state().pages * PAGE) as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if offset == 0 {
             out.copy_from_slice(self.state().header.get(..out.len()).ok_or_else(misaligned)?);
             return Ok(());
         }
         let first = first_page(offset, out.len())?;
         if first + out.len() / PAGE > self.state().pages {
-            return self.bad_page(first, out);
+            return Ok(self.bad_page(first, out)?);
         }
         for (offset, part) in extents(first, out.len()) {
             self.access(|file| file.read(offset, &mut out[part]))?;
@@ -276,17 +277,17 @@ impl redb::StorageBackend for PagedFile {
             self.state().sums.get(page - 1) != Some(&found) && !mutants::is("checksums-unverified")
         };
         match (first..).zip(out.chunks(PAGE)).find(is_bad) {
-            Some((page, _)) => self.bad_page(page, out),
+            Some((page, _)) => Ok(self.bad_page(page, out)?),
             None => Ok(()),
         }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if offset == 0 {
             let mut state = self.state();
             state.header.get_mut(..data.len()).ok_or_else(misaligned)?.copy_from_slice(data);
             state.needs_seal = true;
-            return self.access(|file| file.write(0, &header_sector(&state.header, false)));
+            return Ok(self.access(|file| file.write(0, &header_sector(&state.header, false)))?);
         }
         let first = first_page(offset, data.len())?;
         for (offset, part) in extents(first, data.len()) {
@@ -295,13 +296,14 @@ impl redb::StorageBackend for PagedFile {
         for (page, bytes) in (first..).zip(data.chunks(PAGE)) {
             let sum = checksum(page, bytes);
             let mut state = self.state();
-            *state.sums.get_mut(page - 1).ok_or(io::ErrorKind::UnexpectedEof)? = sum;
+            *state.sums.get_mut(page - 1).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))? =
+                sum;
             state.dirty.insert((page - 1) / SUMS_PER_BLOCK);
         }
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let pages = first_page(length, 0)?;
         let blocks = sum_blocks(pages);
         self.access(|file| file.set_length(((pages + blocks) * PAGE) as u64))?;
@@ -313,7 +315,7 @@ impl redb::StorageBackend for PagedFile {
     }
 
     /// redb calls this, and writes its header, from one thread at a time.
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let dirty = std::mem::take(&mut self.state().dirty);
         for block in dirty {
             let sums = block * SUMS_PER_BLOCK..(block + 1) * SUMS_PER_BLOCK;

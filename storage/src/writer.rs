@@ -29,7 +29,6 @@ use crate::error::StorageError;
 pub type Done = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
 
 /// A [`Done`] and the future that it completes; [`StorageError::Closed`] if it is dropped.
-#[must_use]
 pub fn completion() -> (Done, Completion) {
     let (sender, receiver) = oneshot::channel();
     let done: Done = Box::new(move |result| {

@@ -536,7 +536,7 @@ impl Environment for NodeEnvironment {
             return self.random();
         }
         let mut bytes = [0; 8];
-        let drawn = getrandom::getrandom(&mut bytes);
+        let drawn = getrandom::fill(&mut bytes);
         assert!(drawn.is_ok(), "the operating system has no random numbers: {drawn:?}");
         u64::from_le_bytes(bytes)
     }

@@ -66,7 +66,7 @@ struct Counts {
 
 impl Counts {
     fn done(&self, kind: usize, region: usize, retries: u64) -> Done {
-        let latencies = self.latencies.as_ref().map(Latencies::from).unwrap_or_default();
+        let latencies = self.latencies.as_ref().map_or_default(Latencies::from);
         Done {
             kind,
             region,
@@ -117,8 +117,7 @@ impl State {
     }
 
     fn retries(&self, kind: usize, region: usize) -> Retries {
-        let mut sum =
-            self.counts.get(&(kind, region)).map(|it| it.retries.clone()).unwrap_or_default();
+        let mut sum = self.counts.get(&(kind, region)).map_or_default(|it| it.retries.clone());
         for own in self.stalled(kind, region) {
             retries::add(&mut sum, own);
         }

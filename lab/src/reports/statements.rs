@@ -129,9 +129,8 @@ pub(super) fn html(sheet: &Sheet) -> String {
 /// The heading of a part has its colour.
 fn heading(name: &str) -> String {
     let color = NUMBERS[MEAN + 1..].iter().zip(COLORS).find(|((it, _), _)| *it == name);
-    let style = color
-        .map(|(_, color)| format!(" style=\"box-shadow: inset 0 -4px {color}\""))
-        .unwrap_or_default();
+    let style =
+        color.map_or_default(|(_, color)| format!(" style=\"box-shadow: inset 0 -4px {color}\""));
     format!("<th{style}>{}</th>", name.trim_end_matches("_ms").replace('_', " "))
 }
 

@@ -237,7 +237,7 @@ impl Timeline {
         // The client's, below which all others are.
         let root = 1;
         let mut whole = begin(root, None, &self.title, (0, self.ended), 3);
-        let commit = self.commit.map(time).unwrap_or_default();
+        let commit = self.commit.map_or_default(time);
         whole["attributes"] = json!([text("meridian.commit_timestamp", &commit)]);
         let mut next = 1_u64;
         let mut at = self.ended - self.phases.iter().map(|(_, took)| took).sum::<i64>();

@@ -103,7 +103,7 @@ pub type ServiceName = &'static str;
 
 /// The version of everything that nodes send each other, in any crate. Messages are encoded by
 /// position, so raise it with every change of one. Nodes of different versions refuse each other.
-pub const PROTOCOL_VERSION: u32 = 18;
+pub const PROTOCOL_VERSION: u32 = 19;
 
 /// The largest message, in bytes: a request, an answer, or one message of a stream.
 pub const MAX_MESSAGE: usize = 64 << 20;

@@ -90,21 +90,19 @@ pub(super) async fn on_vote(
     if is_below_floor(&candidacy, replica) {
         return refuse(VoteResponse::new(instance.vote(), None, false));
     }
-    let Candidacy { mut request, epoch, relinquished, .. } = candidacy;
+    let Candidacy { request, epoch, relinquished, .. } = candidacy;
     if let Some(notice) = relinquished {
         // In a leadership transfer, the old leader notifies the voters that it has given up its
         // lease. This vote request may overtake that notice, so the request includes a copy.
         group.lease.on_relinquished(notice);
     }
-    let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
+    let (term, is_transfer) =
+        (request.vote.leader_id.term, request.leadership_transfer_from.is_some());
     if !is_transfer {
         let response = check_leader(replica, candidate, &request).await;
         if let Some(refusal) = response.filter(|response| !response.vote_granted) {
             return refuse(refusal);
         }
-        // openraft skips its own check for a live leader if a request is marked as a transfer. Mark
-        // this request, because `check_leader` has already done that check.
-        request.leadership_transfer = true;
     }
     let _in_order = group.lease.serialize_support().await;
     let (response, prior) = group.lease.vote(instance, (candidate, Some(epoch)), request).await?;

@@ -65,6 +65,6 @@ impl Replica {
             leader_commit: Some(id),
         };
         let answer = self.instance.raft.append_entries(request).await.map_err(io::Error::other)?;
-        answer.is_success().then_some(()).ok_or_else(|| io::Error::other("its log has changed"))
+        answer.map(drop).map_err(|_| io::Error::other("its log has changed"))
     }
 }

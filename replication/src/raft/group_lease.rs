@@ -130,7 +130,7 @@ impl GroupLease {
         // `prior` tells the candidate when the old leader's lease ends. Withdraw support before
         // voting, so that this voter cannot help to extend that lease afterwards.
         let (prior, suspension) = self.withdraw_support(instance, candidate, epoch);
-        let response = instance.raft.vote(request).await?;
+        let response = instance.vote_despite_lease(request).await?;
         if !response.vote_granted {
             self.resume(instance, suspension);
         }

@@ -175,7 +175,7 @@ impl Handover {
         let Self { group, instance, .. } = self;
         let term = from.leader_id.term + 1;
         let vote = Vote::new(term, to.get());
-        let request = VoteRequest { vote, last_log_id: Some(last), leadership_transfer: true };
+        let request = VoteRequest::new(vote, Some(last));
         let in_order = group.lease.serialize_support().await;
         let Ok((response, prior)) = group.lease.vote(instance, (to, epoch), request).await else {
             return;
@@ -234,7 +234,7 @@ impl Handover {
             entries: Vec::new(),
             leader_commit: Some(last),
         };
-        if instance.raft.append_entries(commit).await.is_ok_and(|it| it.is_success()) {
+        if instance.raft.append_entries(commit).await.is_ok_and(|it| it.is_ok()) {
             *lock(&self.inherited) = Some((from.leader_id.term + 1, last.index));
         }
     }

@@ -13,8 +13,8 @@ use std::time::Duration;
 use meridian_storage::NodeId;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::Fatal;
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::liveness::Role;
 use super::machine::Machine;
@@ -139,7 +139,17 @@ impl Instance {
     pub(super) async fn step_down(&self, term: u64) {
         let Ok(last_log_id) = self.last_log_id().await else { return };
         let vote = Vote::new(term + 1, NO_NODE);
-        let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
+        let _ = self.vote_despite_lease(VoteRequest::new(vote, last_log_id)).await;
+    }
+
+    /// Passes a vote request to openraft, without openraft's check for a live leader, which
+    /// `raft::election` replaces. openraft skips that check in a transfer from the leader that this
+    /// replica follows, so the request is marked as one.
+    pub(super) async fn vote_despite_lease(
+        &self,
+        request: VoteRequest<RaftTypes>,
+    ) -> Result<VoteResponse<RaftTypes>, RaftError<RaftTypes>> {
+        self.raft.vote(VoteRequest { leadership_transfer_from: Some(self.vote()), ..request }).await
     }
 
     /// Lets this follower campaign and vote. openraft forbids both for a

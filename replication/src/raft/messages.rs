@@ -6,7 +6,9 @@
 use bytes::Bytes;
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::Timestamp;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use serde::{Deserialize, Serialize};
 
 use super::lease::{PriorLeases, Promise};
@@ -32,6 +34,9 @@ pub(super) enum Call {
     Transfer(Transfer),
     EarlyVote(EarlyVote),
 }
+
+/// The response to an append or a group heartbeat. openraft's `AppendResult` has no encoding.
+pub(super) type AppendResponse = StreamAppendResult<RaftTypes>;
 
 /// A request for a vote.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -15,14 +15,14 @@ use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::connection::Connection;
 use super::group::Group;
 use super::machine::{NumberedSnapshot, RaftSnapshot};
-use super::messages::{Ballot, Call, Candidacy, Transfer};
+use super::messages::{AppendResponse, Ballot, Call, Candidacy, Transfer};
 use super::peer_stream::PeerStreams;
 use super::pipeline::Pipeline;
 use super::types::{Member, RaftTypes, RpcError, Vote};
@@ -55,10 +55,10 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         &mut self,
         rpc: AppendEntriesRequest<RaftTypes>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftTypes>, RpcError> {
+    ) -> Result<AppendResult<RaftTypes>, RpcError> {
         let Group { votes, liveness, lease, node_leases, .. } = &*self.group;
         if votes.matched(self.target, &rpc.vote).is_some() {
-            return Ok(AppendEntriesResponse::Success);
+            return Ok(Ok(rpc.prev_log_id));
         }
         let [matched, committed] =
             [rpc.prev_log_id, rpc.leader_commit].map(|at| at.map_or(0, |at| at.index));
@@ -70,8 +70,8 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         // that. Read it before the call, because a later read could miss a restart just after the
         // response.
         let incarnation = node_leases.incarnation_of(self.target);
-        let response = self.call(Call::Heartbeat { epoch, append: rpc }).await?;
-        if matches!(response, AppendEntriesResponse::Success) {
+        let response: AppendResponse = self.call(Call::Heartbeat { epoch, append: rpc }).await?;
+        if response.is_ok() {
             if let Some(incarnation) = incarnation {
                 lease.add_supporter(self.target, incarnation, term, epoch);
             }
@@ -79,17 +79,14 @@ impl RaftNetworkV2<RaftTypes> for Connection {
                 liveness.on_acknowledged(self.target, sent);
             }
         }
-        Ok(response)
+        Ok(response.map_err(Into::into))
     }
 
     fn stream_append<S>(
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        '_,
-        Result<BoxStream<'_, Result<StreamAppendResult<RaftTypes>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<AppendResult<RaftTypes>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
     {

@@ -18,12 +18,12 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select};
 use futures::{Stream, StreamExt};
 use meridian_truetime::Moment;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 use super::commit_notice::AppendTimes;
 use super::connection::{Connection, broken, received};
 use super::group::Group;
-use super::messages::StreamHeader;
+use super::messages::{AppendResponse, StreamHeader};
 use super::mutex::lock;
 use super::peer_stream::Channel;
 use super::types::{LogId, RaftTypes, RpcError};
@@ -41,7 +41,7 @@ const CONGESTION_WINDOW: usize = 4;
 const SMALL_APPEND: usize = 64 << 10;
 
 type Request = Box<AppendEntriesRequest<RaftTypes>>;
-type Answer = Result<StreamAppendResult<RaftTypes>, RpcError>;
+type Answer = Result<AppendResult<RaftTypes>, RpcError>;
 
 enum Event {
     Answer(Answer),
@@ -194,7 +194,9 @@ where
         };
         let receive = async {
             match select(pin!(self.routes.next()), silence).await {
-                Either::Left((answer, _)) => Event::Answer(received(answer)),
+                Either::Left((answer, _)) => Event::Answer(
+                    received::<AppendResponse>(answer).map(|it| it.map_err(Into::into)),
+                ),
                 Either::Right((error, _)) => Event::Silence(error),
             }
         };

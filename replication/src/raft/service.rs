@@ -11,9 +11,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_storage::{NodeId, Spool, TabletId};
 use meridian_truetime::{Env, EnvironmentExt};
 use meridian_truetime_macros::async_impl;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderResponse};
 use openraft::storage::Snapshot;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -22,7 +20,7 @@ use super::election;
 use super::heartbeats::Replicas;
 use super::liveness::{Epoch, GroupHeartbeat};
 use super::machine::{NumberedSnapshot, RESUMABLE};
-use super::messages::{Call, StreamHeader, respond};
+use super::messages::{AppendResponse, Call, StreamHeader, respond};
 use super::mutex::lock;
 use super::peer_stream::{self, Answers};
 use super::replica::Replica;
@@ -162,11 +160,11 @@ pub(super) async fn on_group_heartbeat(
     // then given up its lease, and this replica must not resume supporting that lease.
     let is_late =
         group.lease.last_relinquished().is_some_and(|it| (it.leader, it.term) == (leader, term));
-    if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+    if !is_late && !matches!(response, Err(AppendError::HigherVote(_))) {
         group.liveness.on_heartbeat(GroupHeartbeat { leader, term, epoch });
         group.lease.support(leader, epoch, term);
     }
-    respond(&response)
+    respond::<AppendResponse>(&response.map_err(Into::into))
 }
 
 /// Passes a leader's appends to Raft, and yields the responses in order. The stream ends at the
@@ -181,10 +179,11 @@ fn append(
             request.inspect_err(|error| tracing::error!(%error, "could not decode an append")).ok(),
         )
     });
-    replica.instance.raft.stream_append(requests).map(|result| {
-        let result: StreamAppendResult<RaftTypes> = result.map_err(malformed)?;
-        respond(&result)
-    })
+    replica
+        .instance
+        .raft
+        .stream_append(requests)
+        .map(|result| respond::<AppendResponse>(&result.map_err(malformed)?.map_err(Into::into)))
 }
 
 impl RaftService {

@@ -161,7 +161,7 @@ fn a_heartbeat_just_before_a_vote_cannot_extend_the_old_lease() {
         let heartbeat =
             AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };
         let vote = Vote::new(term + 2, candidate.get());
-        let request = VoteRequest { vote, last_log_id: last, leadership_transfer: false };
+        let request = VoteRequest::new(vote, last);
         let candidacy = Candidacy { request, epoch: 1, relinquished: None, configuration: 0 };
 
         let (accepted, ballot) = futures::future::join(

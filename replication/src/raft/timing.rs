@@ -70,6 +70,7 @@ impl Timing {
             // openraft's timers are off, so this value only sets the length of its internal lease.
             election_timeout_max: env.tokio_millis(OPENRAFT_LEASE),
             enable_tick: false,
+            enable_elect: false,
             install_snapshot_timeout: env.tokio_millis(Duration::from_mins(1)),
             max_payload_entries: 1_000,
             replication_lag_threshold: self.log_keep * 2,
@@ -86,7 +87,7 @@ impl Timing {
             // (`rebuild`). A node that lost entries without a rebuild is refused by its peers
             // (`crate::admission`).
             allow_log_reversion: Some(true),
-            backoff: format!("{0}ms {0}ms ..{0}ms", env.tokio_millis(self.heartbeat)),
+            backoff: Some(format!("{0}ms {0}ms ..{0}ms", env.tokio_millis(self.heartbeat))),
             ..Config::default()
         }
     }

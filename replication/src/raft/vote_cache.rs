@@ -233,11 +233,7 @@ mod tests {
     }
 
     fn request(term: u64, index: u64) -> VoteRequest<RaftTypes> {
-        VoteRequest {
-            vote: vote(term, 2, false),
-            last_log_id: Some(log_id(7, index)),
-            leadership_transfer: true,
-        }
+        VoteRequest::new(vote(term, 2, false), Some(log_id(7, index)))
     }
 
     #[test]

@@ -223,7 +223,7 @@ fn sequencers(nodes: &dyn LocalNodes) -> Value {
     let running = nodes.local_nodes().into_iter().filter_map(|node| Some(node.serving?.0));
     let running: Vec<_> = running.collect();
     let groups: Vec<_> = running.iter().flat_map(|node| node.raft_groups()).collect();
-    let sequencers = running.first().map(|node| node.sequencers()).unwrap_or_default();
+    let sequencers = running.first().map_or_default(|node| node.sequencers());
     let rows = sequencers.iter().map(|sequencer| {
         let replicas = groups.iter().filter(|replica| replica.group == sequencer.id);
         let newest = replicas.max_by_key(|replica| (replica.term, replica.leader));

@@ -270,7 +270,7 @@ fn show(status: &Status) -> String {
             node.sql_address.clone().unwrap_or_default(),
             node.state.clone(),
             since.unwrap_or_default(),
-            node.clock_offset_ms.map(|offset| format!("{offset:+.1} ms")).unwrap_or_default(),
+            node.clock_offset_ms.map_or_default(|offset| format!("{offset:+.1} ms")),
         ]);
     }
     right_align(&mut nodes, 0..1);
@@ -285,7 +285,7 @@ fn show(status: &Status) -> String {
             tablet.range_end.clone(),
             tablet.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
             tablet.replicas.iter().map(one).collect::<Vec<_>>().join(", "),
-            tablet.size_bytes.map(size).unwrap_or_default(),
+            tablet.size_bytes.map_or_default(size),
         ]);
     }
     right_align(&mut tablets, 0..1);

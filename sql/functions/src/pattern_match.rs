@@ -210,7 +210,7 @@ impl Node {
                 (*left, rest) = (left.checked_sub(1)?, None);
             }
             if checks_rest && rest.is_none() {
-                let left = most.map(|it| it.to_string()).unwrap_or_default();
+                let left = most.map_or_default(|it| it.to_string());
                 rest = Some(Automaton::new(format!("(?:{}){{0,{left}}}", self.automaton.pattern))?);
             }
             last = range.start;
@@ -366,7 +366,7 @@ impl<'p> Builder<'p> {
         if least == 0 {
             return Ok(Parts::Optional(Box::new(last), most));
         }
-        let most = most.map(|most| (most - 1).to_string()).unwrap_or_default();
+        let most = most.map_or_default(|most| (most - 1).to_string());
         let others = self.leaf(&format!("{one}{{{},{most}}}", least - 1), laziness)?;
         Ok(Parts::Sequence(vec![(others, self.automaton(one)?), (last, self.automaton("")?)]))
     }

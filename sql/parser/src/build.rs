@@ -249,13 +249,7 @@ pub fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
 /// `expr::data_type`
 #[must_use]
 pub fn cast(expr: Expr, data_type: ast::DataType) -> Expr {
-    Expr::Cast {
-        kind: ast::CastKind::DoubleColon,
-        expr: Box::new(expr),
-        data_type,
-        array: false,
-        format: None,
-    }
+    Expr::Cast { kind: ast::CastKind::DoubleColon, expr: Box::new(expr), data_type, format: None }
 }
 
 /// `name AS alias` as an item of FROM.

@@ -12,6 +12,7 @@ pub mod limits;
 mod normalize;
 pub mod parameters;
 pub mod parse;
+mod refused;
 pub mod search_path;
 pub mod statement;
 pub mod tokens;

@@ -9,10 +9,11 @@ use meridian_sql_types::SqlError;
 
 use crate::grammar::{
     Grammar, bare_trim, bracket_arrays, cast_frame_offsets, column_definitions, conflict_target,
-    frame_exclusion, like_clause, lock_clause, overriding, plain_quantified_operators, plain_table,
-    plain_top, split_signs, substring_similar,
+    frame_exclusion, like_clause, lock_clause, overriding, plain_names, plain_quantified_operators,
+    plain_table, split_signs, substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
+use crate::refused;
 use crate::statement::{
     Kind, Statement, alter_table, command, control, copy, cursor, definition, routine,
 };
@@ -94,7 +95,7 @@ pub fn parse_part<T>(
     part: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
 ) -> Result<T, SqlError> {
     limits::tokens::check(&tokens)?;
-    plain_top(&mut tokens);
+    plain_names(&mut tokens);
     split_signs(&mut tokens);
     bare_trim(&mut tokens);
     cast_frame_offsets(&mut tokens);
@@ -146,7 +147,7 @@ fn parse_piece(
         |e: &ParserError| missing_feature(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
     let (mut read, as_of) = control::without_time(tokens);
     plain_table(&mut read);
-    plain_top(&mut read);
+    plain_names(&mut read);
     bracket_arrays(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
@@ -181,6 +182,14 @@ fn parse_piece(
         }
         Ok((kind, steps, lock_mode))
     })?;
+    for part in steps.iter().chain([&kind]) {
+        if let Kind::Sql(statement) = part
+            && let Some(word) = refused::clause(statement)
+        {
+            let error = || SqlError::syntax(format!("syntax error at or near \"{word}\""));
+            return Err(missing_feature(tokens).unwrap_or_else(error));
+        }
+    }
     for step in &steps {
         if let Kind::Sql(statement) = step {
             limits::syntax::check(statement.as_ref())?;
@@ -225,7 +234,7 @@ fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
         Kind::Sql(Arc::new(ast::Statement::Reset(ast::ResetStatement { reset })))
     } else {
         let statement = parser.parse_statement()?;
-        match definition::select_into(&statement) {
+        match definition::select_into(&statement).transpose()? {
             Some(own) => Kind::Definition(Arc::new(own)),
             None => Kind::Sql(Arc::new(statement)),
         }

@@ -7,8 +7,8 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, ObjectName, Query, Select, Statement, TableFactor, ValueWithSpan, Visit, VisitMut,
-    Visitor, VisitorMut,
+    Expr, GroupByExpr, Ident, ObjectName, OrderBy, OrderByExpr, Query, Select, Statement,
+    TableFactor, ValueWithSpan, Visit, VisitMut, Visitor, VisitorMut,
 };
 
 /// Forwards to any visitor whose result has been set aside.
@@ -29,6 +29,10 @@ macro_rules! forward {
             pre_visit_expr post_visit_expr (&$($mutable)? Expr)
             pre_visit_statement post_visit_statement (&$($mutable)? Statement)
             pre_visit_value post_visit_value (&$($mutable)? ValueWithSpan)
+            pre_visit_ident post_visit_ident (&$($mutable)? Ident)
+            pre_visit_order_by post_visit_order_by (&$($mutable)? OrderBy)
+            pre_visit_order_by_expr post_visit_order_by_expr (&$($mutable)? OrderByExpr)
+            pre_visit_group_by post_visit_group_by (&$($mutable)? GroupByExpr)
         }
     };
     ($visitor:ident: $($($method:ident)+ ($node:ty))+) => {

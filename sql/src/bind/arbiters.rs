@@ -61,7 +61,7 @@ fn is_meant(
     let computed = snapshot.computed(index.id).cloned().unwrap_or_default();
     let key =
         |column: &ColumnInfo| match computed.expressions.iter().find(|(id, _)| *id == column.id) {
-            Some((_, text)) => snapshot.expression(text).map(canonical).unwrap_or_default(),
+            Some((_, text)) => snapshot.expression(text).map_or_default(canonical),
             None => quote_identifier(&column.name),
         };
     index.indexed_columns().map(key).collect::<BTreeSet<_>>() == *keys
@@ -96,7 +96,7 @@ pub(super) fn arbiters(
             {
                 return Ok(vec![Arbiter::PrimaryKey]);
             }
-            let given = predicate.map(conditions).unwrap_or_default();
+            let given = predicate.map_or_default(conditions);
             if let Some((index, _)) =
                 unique.iter().find(|(index, _)| is_meant(snapshot, index, &keys, &given))
             {

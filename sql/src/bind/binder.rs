@@ -58,7 +58,7 @@ impl<'b> Binder<'b> {
     ) -> Result<Vec<PgType>, SqlError> {
         let mut binder = Binder { inference: Some(inference), ..Binder::new(&[]) };
         binder.parts(scope, statement)?;
-        Ok(binder.inference.map(Inference::finish).unwrap_or_default())
+        Ok(binder.inference.map_or_default(Inference::finish))
     }
 
     pub(super) fn statement(

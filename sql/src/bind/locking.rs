@@ -248,7 +248,7 @@ fn named<'q>(factor: &'q ast::TableFactor, tables: &mut Vec<(String, &'q ast::Ob
                     _ => {}
                 }
             }
-            let alias = alias.as_ref().map(|alias| fold(&alias.name)).unwrap_or_default();
+            let alias = alias.as_ref().map_or_default(|alias| fold(&alias.name));
             tables.extend(inner.into_iter().map(|(_, table)| (alias.clone(), table)));
         }
         _ => {}

@@ -72,7 +72,7 @@ impl Unbound<'_> {
 
     /// The statement's text, without the variations of spelling that a client may use.
     fn rendered(&self) -> String {
-        let with = self.with.map(ToString::to_string).unwrap_or_default();
+        let with = self.with.map_or_default(ToString::to_string);
         match self.verb {
             Verb::Insert(insert) => format!("{with} {insert}"),
             Verb::Update(update) => format!("{with} {update}"),

@@ -155,7 +155,7 @@ fn old_row(
         positions.map(|at| ast::SelectItem::UnnamedExpr(qualified(&table, &target.name_of(at))));
     let joined = joined.iter().enumerate().map(|(place, column)| ast::SelectItem::ExprWithAlias {
         expr: qualified(
-            &column.relation.as_ref().map(TableReference::to_vec).unwrap_or_default(),
+            &column.relation.as_ref().map_or_default(TableReference::to_vec),
             &column.name,
         ),
         alias: build::quoted(&format!("\u{1}joined {place}")),

@@ -42,8 +42,7 @@ impl StatementContext {
     }
 
     async fn prepare_commit(&mut self) -> Result<(), SqlError> {
-        let steps =
-            self.deferred().map(|mut own| std::mem::take(&mut own.steps)).unwrap_or_default();
+        let steps = self.deferred().map_or_default(|mut own| std::mem::take(&mut own.steps));
         self.cursors.hold().await?;
         for step in steps.into_values() {
             for replans in 0.. {

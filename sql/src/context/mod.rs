@@ -48,7 +48,7 @@ use meridian_sql_catalog::{
 };
 use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
-use meridian_sql_types::{Notice, SessionFormat, SqlError};
+use meridian_sql_types::{Notice, SessionFormat, SqlError, set_session_format};
 use meridian_truetime::{Moment, Timestamp, mutants};
 use meridian_txn::{Age, ClientSession, TableLocks};
 
@@ -213,12 +213,12 @@ fn register(state: &mut SessionState, function: ScalarUDF) {
     let _ = state.register_udf(Arc::new(function));
 }
 
-/// DataFusion's state with a session's functions and time zone.
+/// DataFusion's state with a session's functions and format.
 fn session_state(
     resources: &Resources,
     postgres: &PgCatalog,
     is_deterministic: bool,
-    zone: String,
+    format: SessionFormat,
 ) -> SessionState {
     resources.counts().session_states += 1;
     let mut state = resources.base.clone();
@@ -233,7 +233,7 @@ fn session_state(
             register(&mut state, function);
         }
     }
-    state.config_mut().options_mut().execution.time_zone = Some(zone);
+    set_session_format(state.config_mut().options_mut(), format);
     state
 }
 
@@ -449,10 +449,10 @@ impl StatementContext {
         search_path.retain(|schema| temporary_owner(schema).is_none());
         search_path.splice(..0, self.temporary_schema.clone());
         let relations = self.resources.relations(Arc::clone(snapshot), postgres.schemas());
-        let (resources, is_deterministic, zone) =
-            (Arc::clone(&self.resources), self.deterministic, format.to_string());
+        let (resources, is_deterministic, own_format) =
+            (Arc::clone(&self.resources), self.deterministic, format.clone());
         let state = LazyState::new(Box::new(move || {
-            session_state(&resources, &postgres, is_deterministic, zone)
+            session_state(&resources, &postgres, is_deterministic, own_format)
         }));
         // Plans have functions in them.
         let deterministic = if self.deterministic { " determined" } else { "" };

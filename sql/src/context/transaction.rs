@@ -394,7 +394,7 @@ impl StatementContext {
 
     /// `SHOW meridian.last_commit`: when the session's last commit was, and where its time went.
     pub(crate) fn shown_commit(&self) -> String {
-        self.last_commit.map(|commit| commit.json(self.commits)).unwrap_or_default()
+        self.last_commit.map_or_default(|commit| commit.json(self.commits))
     }
 
     /// How long a statement waits for locks.

@@ -22,7 +22,7 @@ pub(super) fn object(
     kind: ObjectKind,
     name: &ObjectName,
 ) -> Result<Option<(PropertyKey, Securable)>, SqlError> {
-    let (scope, last) = (context.scope(), split(name).map(|(_, last)| last).unwrap_or_default());
+    let (scope, last) = (context.scope(), split(name).map_or_default(|(_, last)| last));
     let (id, securable) = match kind {
         ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence | ObjectKind::Index => {
             let found = Found::of(&scope, name)?;
@@ -109,8 +109,7 @@ fn in_schema(
     kind: ObjectKind,
     name: &ObjectName,
 ) -> Result<Vec<(PropertyKey, Securable)>, SqlError> {
-    let (snapshot, name) =
-        (context.catalog(), split(name).map(|(_, last)| last).unwrap_or_default());
+    let (snapshot, name) = (context.catalog(), split(name).map_or_default(|(_, last)| last));
     schema::refuse_system(&name)?;
     snapshot.schema(&name).ok_or_else(|| schema::missing(&name))?;
     let is_routine = !matches!(kind, ObjectKind::Table | ObjectKind::Sequence);

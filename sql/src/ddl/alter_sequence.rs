@@ -136,7 +136,7 @@ pub(super) fn restart(
 /// Writes the positions of the sequences that a committing transaction has restarted.
 fn store_restarts(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlError>> {
     Box::pin(async move {
-        let restarts = context.deferred().map(|own| own.restarts.clone()).unwrap_or_default();
+        let restarts = context.deferred().map_or_default(|own| own.restarts.clone());
         for sequence in restarts.iter().map(|restart| restart.sequence) {
             let generation = context.catalog().sequence_generation(sequence);
             if let Some(restart) = context.resources().sequences.restart_of(generation) {

@@ -53,7 +53,7 @@ pub(super) fn columns<'a>(
     scope: &Scope,
     create: &'a ast::CreateTable,
 ) -> Result<Contents<'a>, SqlError> {
-    let table = create.name.0.last().map(ToString::to_string).unwrap_or_default();
+    let table = create.name.0.last().map_or_default(ToString::to_string);
     if create.columns.len() > MAX_COLUMNS {
         let message = format!("tables can have at most {MAX_COLUMNS} columns");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));

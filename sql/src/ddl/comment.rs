@@ -105,7 +105,7 @@ fn subject(scope: &Scope, on: &Commented) -> Result<(Subject, Option<Found>), Sq
                 return Err(SqlError::syntax("column name must be qualified"));
             };
             let found = Found::of(scope, &ast::ObjectName(of.to_vec()))?;
-            let column = column.as_ident().map(fold).unwrap_or_default();
+            let column = column.as_ident().map_or_default(fold);
             (found.column(&column)?, Some(found))
         }
         Commented::Constraint(constraint, table) => {

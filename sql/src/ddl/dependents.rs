@@ -58,7 +58,7 @@ pub(super) struct Dependents {
 
 /// The name of a domain's check at a position.
 pub(super) fn check_name_at(domain: &TypeInfo, place: usize) -> String {
-    domain.domain().map(|it| it.checks[place].name.clone()).unwrap_or_default()
+    domain.domain().map_or_default(|it| it.checks[place].name.clone())
 }
 
 impl Thing {
@@ -270,7 +270,7 @@ fn mentions_column(snapshot: &CatalogSnapshot, text: &str, table: &TableInfo, co
 impl Dependents {
     /// What depends on things that are to go together.
     pub(super) fn of(scope: &Scope, named: Vec<Thing>) -> Self {
-        let first = named.first().map(|thing| thing.describe(scope)).unwrap_or_default();
+        let first = named.first().map_or_default(|thing| thing.describe(scope));
         let mut this = Self { named, first, others: Vec::new() };
         for thing in this.named.clone() {
             this.follow(scope, &thing);

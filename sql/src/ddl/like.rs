@@ -100,6 +100,7 @@ impl<'c> Source<'c> {
                 name: Some(build::quoted(&check.name)),
                 expr: Box::new(catalog.expression(&check.expression)?),
                 enforced: None,
+                no_inherit: false,
             }));
         }
         if let Some(table) = &self.table
@@ -111,6 +112,7 @@ impl<'c> Source<'c> {
                 index_name: None,
                 index_type: None,
                 columns: table.key_columns().map(|it| build::quoted(&it.name).into()).collect(),
+                include: Vec::new(),
                 index_options: Vec::new(),
                 characteristics: None,
             }));

@@ -174,8 +174,8 @@ impl NewIndex {
             if let Some(class) = &column.operator_class {
                 check_operator_class(class, new.column(table, at).pg_type)?;
             }
-            let options = column.column.options;
-            let descending = options.asc == Some(false);
+            let options = &column.column.options;
+            let descending = options.sort == Some(ast::OrderBySort::Desc);
             if options.nulls_first.is_some_and(|first| first != descending) {
                 return Err(SqlError::unsupported("NULLS FIRST and NULLS LAST are not supported")
                     .detail("NULLs come last, and first in descending order."));

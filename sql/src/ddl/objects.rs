@@ -144,7 +144,7 @@ async fn drop_named(
         [SqlState::UNDEFINED_OBJECT, SqlState::UNDEFINED_FUNCTION, SqlState::INVALID_CATALOG_NAME];
     let mut things = Vec::new();
     for name in names {
-        let last = split(name).map(|(_, last)| last).unwrap_or_default();
+        let last = split(name).map_or_default(|(_, last)| last);
         let done = match kind {
             ObjectKind::Role => roles::remove(context, &last).await,
             ObjectKind::Database => database::remove(context, &last).await,

@@ -56,12 +56,12 @@ impl TableProvider for WorkTable {
     async fn scan(
         &self,
         _: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let properties = single_partition(project_schema(&self.schema, projection)?);
-        let (name, projection) = (self.name.clone(), projection.cloned());
+        let (name, projection) = (self.name.clone(), projection.map(<[usize]>::to_vec));
         Ok(Arc::new(WorkTableExec { name, projection, properties }))
     }
 }

@@ -163,7 +163,7 @@ async fn explain_write(
         context.watch = Some(Arc::default());
         let rows = write::count(context, statement, parameters).await?;
         actual = Some((rows, env.moment().since(began)));
-        let seen = context.watch.take().map(|it| it.seen()).unwrap_or_default();
+        let seen = context.watch.take().map_or_default(|it| it.seen());
         // Not the one that was made to see whether there is any: the catalog may have changed since.
         reading = reading.and(seen.plan);
         visits = Some(seen.visits);

@@ -94,7 +94,7 @@ fn flatten<'e>(expr: &'e Physical, op: Operator, sides: &mut Vec<&'e Physical>) 
 
 /// The kernel for a call of the function [`CAST`], whose constant arguments are then read only once.
 fn conversion(call: &ScalarFunctionExpr) -> Option<Kernel> {
-    let arguments = Some(call.args()).filter(|_| call.name() == CAST)?;
+    let arguments = (call.name() == CAST).then(|| call.args())?;
     let text = |at: usize| arguments.get(at)?.downcast_ref::<Literal>()?.value().try_as_str()?;
     let [from, to] = [1, 2].map(|at| PgType::from_text(text(at)?).ok());
     Some(Kernel::Convert(from?, to?, SessionFormat::parse(text(3)?).ok()?))

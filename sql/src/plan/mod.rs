@@ -5,7 +5,7 @@
 //! | phase | work |
 //! |---|---|
 //! | [`rewrite`](crate::rewrite) | changes the syntax |
-//! | DataFusion's `SqlToRel` | resolves names in a [`Scope`], expanding [`views`] |
+//! | DataFusion's `SqlToRel` | resolves names in a [`Scope`], expanding [`views`] and correcting [`relations`] |
 //! | [`normalize`] | changes the shape of the plan |
 //! | [`analyze`] | gives expressions PostgreSQL's types and semantics |
 //! | [`cte`] | shares materialized WITH queries |
@@ -35,6 +35,7 @@ mod parameters;
 pub(crate) mod placeholders;
 mod planner;
 pub(crate) mod privileges;
+mod relations;
 pub(crate) mod resources;
 mod row_casts;
 pub(crate) mod row_marks;

@@ -286,6 +286,8 @@ impl Scope {
         let lifted = has_calls.then(|| calls::lift(plan.clone())).transpose()?;
         let physical =
             planner.create_physical_plan(lifted.as_ref().unwrap_or(plan), self.state()).await;
+        let physical =
+            physical.and_then(|it| super::optimizer::finish(it, self.state().config_options()));
         self.spent_since(began);
         physical
     }
@@ -353,7 +355,7 @@ impl ContextProvider for Scope {
     }
 
     fn get_relation_planners(&self) -> &[Arc<dyn RelationPlanner>] {
-        functional_dependencies::relation_planners()
+        super::relations::planners()
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {

@@ -143,7 +143,7 @@ impl TableProvider for Supplied {
     fn scan<'s: 'f, 'a: 'f, 'b: 'f, 'c: 'f, 'f>(
         &'s self,
         _: &'a dyn Session,
-        _: Option<&'b Vec<usize>>,
+        _: Option<&'b [usize]>,
         _: &'c [Expr],
         _: Option<usize>,
     ) -> BoxFuture<'f, Result<Arc<dyn ExecutionPlan>>> {

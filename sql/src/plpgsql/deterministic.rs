@@ -76,7 +76,7 @@ impl Visitor for Operations {
         match expr {
             ast::Expr::Function(function) => {
                 let name = match function.name.0.as_slice() {
-                    [name] => name.as_ident().map(fold).unwrap_or_default(),
+                    [name] => name.as_ident().map_or_default(fold),
                     _ => String::new(),
                 };
                 let is_in = |list: &str| list.split(' ').any(|known| known == name);

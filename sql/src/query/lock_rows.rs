@@ -179,7 +179,7 @@ impl<'r> LockRows<'r> {
             Some(snapshot) => snapshot.at,
             None => execution.present().await?.max(txn.seen()),
         };
-        txn.commit_after(execution.snapshot.map(|it| it.at).unwrap_or_default());
+        txn.commit_after(execution.snapshot.map_or_default(|it| it.at));
         let fast = plans
             .candidates
             .rows

@@ -221,7 +221,7 @@ pub(crate) fn alias(factor: &TableFactor) -> Option<Ident> {
 }
 
 pub(super) fn renamed(columns: Columns, alias: Option<&TableAlias>) -> Columns {
-    let given = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
+    let given = alias.map_or_default(|alias| alias.columns.as_slice());
     let name =
         |(at, column): (usize, Ident)| given.get(at).map_or(column, |given| given.name.clone());
     let mut taken = BTreeSet::new();

@@ -193,7 +193,7 @@ fn expect_transfer(tablets: &dyn Tablets, message: &[u8]) {
 }
 
 fn stamp_of(tablets: &dyn Tablets) -> ClockStamp {
-    tablets.node().map(|node| node.stamp()).unwrap_or_default()
+    tablets.node().map_or_default(|node| node.stamp())
 }
 
 fn unknown(reason: impl fmt::Display) -> SqlError {
@@ -354,7 +354,7 @@ impl ForwardService {
                     tracker.track(Box::pin(run(resources, request, &mut incoming, &outgoing))).await
                 }
             };
-            let served = tracker.as_ref().map(Tracker::served).unwrap_or_default();
+            let served = tracker.as_ref().map_or_default(Tracker::served);
             for answer in answers.unwrap_or_else(|error| vec![Answer::Failed(error)]) {
                 let answer = encode(&(answer, served)).map_err(ServiceError::new)?;
                 if let Some(resources) = &resources {

@@ -81,6 +81,11 @@ pub(super) fn run_in_context(
                 ast::Reset::ConfigurationParameter(name) => {
                     context.settings_mut().reset(&object_name(name))?.into_iter().collect()
                 }
+                ast::Reset::SessionAuthorization => {
+                    return Err(SqlError::unsupported(
+                        "RESET SESSION AUTHORIZATION is not supported",
+                    ));
+                }
             };
             context.settings_changed(changes);
             done("RESET")

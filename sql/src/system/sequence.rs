@@ -51,12 +51,12 @@ impl TableProvider for Relation {
     async fn scan(
         &self,
         _: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let positions = self.positions.clone();
-        let (all, projection) = (self.schema(), projection.cloned());
+        let (all, projection) = (self.schema(), projection.map(<[usize]>::to_vec));
         let schema = project_schema(&all, projection.as_ref())?;
         Ok(SequenceScanExec::plan(positions, schema, move |positions| {
             let numbers = |of: fn(&Position) -> i64| {

@@ -32,7 +32,7 @@ impl RowIds {
     /// So many numbers at that time, in microseconds since 1970.
     pub(crate) fn take(&self, now: u64, count: u64) -> impl Iterator<Item = i64> + use<> {
         let (mut first, resources) = (0, self.resources);
-        let _ = self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
+        let _ = self.last.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
             first = now.saturating_sub(EPOCH).max(last + 1);
             Some(first + count)
         });

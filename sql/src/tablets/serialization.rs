@@ -29,7 +29,7 @@ pub(crate) fn verify(sealed: &[u8]) -> Result<&[u8], SqlError> {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, TxnError> {
-    let bytes = postcard::to_stdvec(value).map_err(|e| TxnError::Internal(e.to_string()))?;
+    let bytes = postcard::to_vec(value).map_err(|e| TxnError::Internal(e.to_string()))?;
     Ok(bytes.into())
 }
 

@@ -62,12 +62,12 @@ fn deep_and_exponential_statements_are_refused() {
         format!("SELECT {} FROM t", nested("coalesce(", "a", ", 1)", 40)),
         format!("SELECT {}", nested("(", "true", " BETWEEN SYMMETRIC true AND false)", 40)),
         format!("SELECT {}", nested("(SELECT ", "1", ")", 28)),
-        format!("SELECT {}", nested("CAST(", "1", " AS)", 40)),
         format!("SELECT 1 FROM t GROUP BY CUBE ({})", list(30, ", ", |n| format!("a + {n}"))),
         format!("SELECT {}", list(2_001, ", ", |n| format!("rank() OVER (ORDER BY {n})"))),
         format!("ALTER TABLE t ADD CHECK ({} > 0)", nested("coalesce(", "a", ", 1)", 40)),
     ];
     expect(statements.into_iter().map(|sql| (sql, "ERROR 54001")).collect());
+    expect(vec![(format!("SELECT {}", nested("CAST(", "1", " AS)", 40)), "ERROR 42601")]);
 }
 
 #[test]

@@ -295,7 +295,7 @@ impl Changes {
         let referenced = |row: &[ScalarValue]| -> Row {
             table.info.positions_of(&table.referenced).map(|at| row[at].clone()).collect()
         };
-        let both = old.map(|old| [referenced(old), new.map(referenced).unwrap_or_default()]);
+        let both = old.map(|old| [referenced(old), new.map_or_default(referenced)]);
         if let Some(both) = both.filter(|[old, new]| old != new) {
             self.lost_of(table, new.is_some()).push(both);
         }

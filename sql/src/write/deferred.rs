@@ -59,7 +59,7 @@ fn at_commit(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlErro
 
 /// Checks the constraints that are no longer deferred, or `all`.
 pub(crate) async fn check_deferred(context: &StatementContext, all: bool) -> Result<(), SqlError> {
-    let suspects = context.deferred().map(|own| own.suspects.clone()).unwrap_or_default();
+    let suspects = context.deferred().map_or_default(|own| own.suspects.clone());
     let Some(txn) = context.block_txn().filter(|_| !suspects.is_empty()) else { return Ok(()) };
 
     let scope = context.scope();

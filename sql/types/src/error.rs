@@ -456,7 +456,7 @@ mod tests {
     #[test]
     fn an_error_keeps_its_fields_on_the_way_between_nodes() {
         let error = SqlError::unique("public", "t", "t_pkey").detail("Key (a)=(1) already exists.");
-        let bytes = postcard::to_stdvec(&error).expect("serializes");
+        let bytes = postcard::to_vec(&error).expect("serializes");
         let back: SqlError = postcard::from_bytes(&bytes).expect("deserializes");
         assert_eq!(back, error);
         assert_eq!(back.sqlstate, SqlState::UNIQUE_VIOLATION);

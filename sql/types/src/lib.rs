@@ -59,7 +59,7 @@ pub use column::ColumnDescription;
 pub use convert::{assign, binary, text};
 pub use error::{SqlError, SqlState};
 pub use format::zone::TimeZone;
-pub use format::{DateOrder, SessionFormat, session_format};
+pub use format::{DateOrder, SessionFormat, session_format, set_session_format};
 pub use json::normalize as normalize_json;
 pub use notice::Notice;
 pub use pg_type::arrow::{PG_TYPE_KEY, UNCONSTRAINED, literal};

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use meridian_truetime::Timestamp;
 use meridian_truetime::threads::blocking;
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableError};
+use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableError};
 
 use super::batch::WriteBatch;
 use super::deleted::{DeletedSpans, Span};

@@ -111,7 +111,7 @@ pub(super) fn find(
         #[cfg(test)]
         super::merge::STEPS.set(super::merge::STEPS.get() + 1);
         let (first, end) = (position_in(period, key, until), position_in(period, key, at));
-        let found = history.range::<&[u8]>(first.as_slice()..end.as_slice())?.next_back();
+        let found = history.range(first.as_slice()..end.as_slice())?.next_back();
         Ok::<_, redb::Error>(found.transpose()?.map(|(_, it)| Replaced::of(it.value())))
     };
     let mut ahead = period_of(at);
@@ -144,7 +144,7 @@ pub(super) fn remove(
         let end = range.end.as_deref().map_or_else(|| from.to_be_bytes().to_vec(), within);
         let (start, end) = bounds(&KeyRange::new(within(&range.start), Some(end)));
         let part = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
-        history.retain_in::<&[u8], _>(part, |position, (ts, _, row)| {
+        history.retain_in(part, |position, (ts, _, row)| {
             let (key, replaced_at) = split(position);
             let is_kept = replaced_at > through || only.is_some_and(|it| it.as_nanos() != ts);
             removed += if is_kept { 0 } else { weight(&key[PERIOD_BYTES..], Some(row)) };
@@ -157,7 +157,7 @@ pub(super) fn remove(
 /// The first period from `from` on that has any version.
 fn first_period(history: &History<'_>, from: u32) -> Result<Option<u32>, redb::Error> {
     let start = position_in(from, &[], Timestamp::MAX);
-    let mut rest = history.range::<&[u8]>((Bound::Included(&*start), Bound::Unbounded))?;
+    let mut rest = history.range((Bound::Included(&*start), Bound::Unbounded))?;
     let first = rest.next().transpose()?;
     Ok(first
         .and_then(|(position, _)| position.value().first_chunk().copied())

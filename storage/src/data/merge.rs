@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use meridian_truetime::Timestamp;
-use redb::{AccessGuard, Key, Range};
+use redb::{AccessGuard, Key, Range, ReadableTable};
 
 use super::file::{Layers, Stored};
 use super::history::{self, Replaced};
@@ -25,15 +25,15 @@ thread_local! {
     pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// One version of a row, which must be dropped before its snapshot. redb's owned guards would lift that
-/// rule, but each counts a reference to the transaction, which makes parallel scans slower than one.
-pub(super) enum Entry {
-    Stored(AccessGuard<'static, RowKey>, AccessGuard<'static, StoredValue<'static>>),
+/// One version of a row. It borrows its snapshot, because each of redb's owned guards counts a reference to
+/// the transaction, which makes parallel scans slower than one.
+pub(super) enum Entry<'s> {
+    Stored(AccessGuard<'s, RowKey>, AccessGuard<'s, StoredValue<'static>>),
     /// From a memtable or from the history.
     Copied(Position, Value),
 }
 
-impl Entry {
+impl Entry<'_> {
     fn replaced(key: &[u8], version: &Replaced<'_>) -> Self {
         Self::Copied(Position::of(key, version.ts), Some(Arc::from(&*version.row)))
     }
@@ -61,11 +61,11 @@ impl Entry {
 }
 
 /// The newest version of a key at or below `at`.
-pub(super) fn find(
-    layers: &Layers,
+pub(super) fn find<'s>(
+    layers: &'s Layers,
     key: &[u8],
     at: Timestamp,
-) -> Result<Option<Entry>, StorageError> {
+) -> Result<Option<Entry<'s>>, StorageError> {
     #[cfg(test)]
     STEPS.set(STEPS.get() + 1);
     let mut position = encode(key, at);
@@ -88,14 +88,14 @@ pub(super) fn find(
 }
 
 /// The first entry of the table of rows from a position on, if it has the same key.
-fn first_stored(stored: &Stored, from: &[u8]) -> Result<Option<Entry>, redb::Error> {
-    let first = stored.rows.range::<&[u8]>(from..)?.next().transpose()?;
+fn first_stored<'s>(stored: &'s Stored, from: &[u8]) -> Result<Option<Entry<'s>>, redb::Error> {
+    let first = stored.rows.range(from..)?.next().transpose()?;
     let first = first.filter(|(position, _)| split(position.value()).0 == split(from).0);
     Ok(first.map(|(position, value)| Entry::Stored(position, value)))
 }
 
 /// As [`first_stored`], but the version may also be in the history.
-fn find_past(stored: &Stored, from: &[u8]) -> Result<Option<Entry>, redb::Error> {
+fn find_past<'s>(stored: &'s Stored, from: &[u8]) -> Result<Option<Entry<'s>>, redb::Error> {
     let (key, at) = split(from);
     if let Some(history) = &stored.history
         && let Some(link) = link_before(&stored.rows, key, Bound::Excluded(from))?
@@ -107,12 +107,12 @@ fn find_past(stored: &Stored, from: &[u8]) -> Result<Option<Entry>, redb::Error>
 }
 
 /// The versions between two bounds, in one direction. Only [`Entries::all`] includes the history.
-pub(super) struct Entries {
+pub(super) struct Entries<'s> {
     direction: Direction,
     /// The next entry of the file, if it was read already.
-    peeked: Option<Entry>,
-    stored: Range<'static, RowKey, StoredValue<'static>>,
-    chain: Option<Chain>,
+    peeked: Option<Entry<'s>>,
+    stored: Range<'s, RowKey, StoredValue<'static>>,
+    chain: Option<Chain<'s>>,
     /// The memtables that have entries left, the newest first.
     recent: Vec<Cursor>,
     /// The bound at which the iteration ends.
@@ -120,20 +120,20 @@ pub(super) struct Entries {
 }
 
 /// Follows the links into the history.
-struct Chain {
-    stored: Arc<Stored>,
+struct Chain<'s> {
+    stored: &'s Stored,
     /// The position of the file's last entry, if that is linked.
     linked: Option<Position>,
 }
 
-impl Chain {
+impl<'s> Chain<'s> {
     /// Continues below an entry of the table of rows. Returns whether that is linked.
     fn enter(&mut self, position: &[u8], value: StoredValue<'_>) -> bool {
         self.linked = value.is_linked.then(|| Position(position.into()));
         value.is_linked
     }
 
-    fn next(&mut self) -> Result<Option<Entry>, redb::Error> {
+    fn next(&mut self) -> Result<Option<Entry<'s>>, redb::Error> {
         let Some((linked, history)) = self.linked.take().zip(self.stored.history.as_ref()) else {
             return Ok(None);
         };
@@ -149,15 +149,15 @@ struct Cursor {
     next: (Position, Value),
 }
 
-impl Entries {
+impl<'s> Entries<'s> {
     pub(super) fn new(
-        snapshot: &DataSnapshot,
+        snapshot: &'s DataSnapshot,
         bounds: &Bounds,
         direction: Direction,
     ) -> Result<Self, StorageError> {
         let layers = &snapshot.inner.layers;
         let range = (bounds.0.as_ref().map(Vec::as_slice), bounds.1.as_ref().map(Vec::as_slice));
-        let stored = layers.stored.rows.range::<&[u8]>(range).map_err(failed)?;
+        let stored = layers.stored.rows.range(range).map_err(failed)?;
         let (first, last) = match direction {
             Direction::Forward => range,
             Direction::Backward => (range.1, range.0),
@@ -173,12 +173,12 @@ impl Entries {
     }
 
     /// All versions of a range, forward.
-    pub(super) fn all(snapshot: &DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
-        let chain = Chain { stored: Arc::clone(&snapshot.inner.layers.stored), linked: None };
+    pub(super) fn all(snapshot: &'s DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
+        let chain = Chain { stored: &snapshot.inner.layers.stored, linked: None };
         Ok(Self { chain: Some(chain), ..Self::new(snapshot, &bounds(range), Direction::Forward)? })
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Entry>, StorageError> {
+    pub(super) fn next(&mut self) -> Result<Option<Entry<'s>>, StorageError> {
         #[cfg(test)]
         STEPS.set(STEPS.get() + 1);
         let stored = match self.peeked.take() {
@@ -238,7 +238,7 @@ impl Entries {
         }
     }
 
-    fn next_stored(&mut self) -> Result<Option<Entry>, StorageError> {
+    fn next_stored(&mut self) -> Result<Option<Entry<'s>>, StorageError> {
         if let Some(chain) = &mut self.chain
             && let older @ Some(_) = chain.next().map_err(failed)?
         {

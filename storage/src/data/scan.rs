@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use meridian_truetime::Timestamp;
 use redb::OwnedRange;
+use self_cell::self_cell;
 
 use super::deleted::Run;
 use super::file::Layers;
@@ -46,20 +47,33 @@ pub(super) fn bounds(range: &KeyRange) -> Bounds {
 
 /// The rows of a range at a timestamp; see [`DataSnapshot::scan`].
 pub struct Scan {
-    /// The first entry of the next key, met while the one before was decided. Dropped before the snapshot.
-    ahead: Option<Entry>,
-    snapshot: DataSnapshot,
+    scanner: OwnedScanner,
+    failed: bool,
+}
+
+self_cell! {
+    struct OwnedScanner {
+        owner: DataSnapshot,
+        #[not_covariant]
+        dependent: Scanner,
+    }
+}
+
+/// The position of a [`Scan`] in its snapshot.
+struct Scanner<'s> {
+    /// The first entry of the next key, met while the one before was decided.
+    ahead: Option<Entry<'s>>,
+    snapshot: &'s DataSnapshot,
     at: Timestamp,
     direction: Direction,
     /// What is still to be looked at.
     bounds: Bounds,
-    entries: Entries,
+    entries: Entries<'s>,
     /// The key that was decided last; meaningless before the first.
     key: Vec<u8>,
     decided: bool,
     run: Run,
     hint: Hint,
-    failed: bool,
 }
 
 /// Takes the key, timestamp and value of a row, and returns whether it wants another.
@@ -77,16 +91,16 @@ enum Pause {
 }
 
 /// What a backward scan finds under a key.
-enum Found {
-    Row(Timestamp, Entry),
+enum Found<'s> {
+    Row(Timestamp, Entry<'s>),
     /// The key's newest version is a tombstone with this timestamp.
     Deleted(Timestamp),
     /// The scan sees no row, but a later one may, here or under a key that was just passed.
     Hidden,
 }
 
-impl Found {
-    fn of(ts: Timestamp, entry: Entry, has_newer: bool) -> Self {
+impl<'s> Found<'s> {
+    fn of(ts: Timestamp, entry: Entry<'s>, has_newer: bool) -> Self {
         match entry.value() {
             Some(_) => Self::Row(ts, entry),
             None if has_newer => Self::Hidden,
@@ -102,8 +116,35 @@ impl Scan {
         at: Timestamp,
         direction: Direction,
     ) -> Result<Self, StorageError> {
+        let scanner = OwnedScanner::try_new(snapshot, |it| Scanner::new(it, range, at, direction))?;
+        Ok(Self { scanner, failed: false })
+    }
+
+    /// Passes the key and value of each row to `visit` without copying them, while that returns true.
+    ///
+    /// # Errors
+    /// When the file can't be read.
+    pub fn visit(
+        mut self,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.rows(&mut |key, _, value| visit(key, value))
+    }
+
+    fn rows(&mut self, visit: Visit<'_>) -> Result<(), StorageError> {
+        reading(|| self.scanner.with_dependent_mut(|_, scanner| scanner.rows(visit)))
+    }
+}
+
+impl<'s> Scanner<'s> {
+    fn new(
+        snapshot: &'s DataSnapshot,
+        range: &KeyRange,
+        at: Timestamp,
+        direction: Direction,
+    ) -> Result<Self, StorageError> {
         let bounds = bounds(range);
-        let entries = Entries::new(&snapshot, &bounds, direction)?;
+        let entries = Entries::new(snapshot, &bounds, direction)?;
         Ok(Self {
             snapshot,
             at,
@@ -115,19 +156,7 @@ impl Scan {
             ahead: None,
             run: Run::new(direction),
             hint: Hint::default(),
-            failed: false,
         })
-    }
-
-    /// Passes the key and value of each row to `visit` without copying them, while that returns true.
-    ///
-    /// # Errors
-    /// When the file can't be read.
-    pub fn visit(
-        mut self,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), StorageError> {
-        reading(|| self.rows(&mut |key, _, value| visit(key, value)))
     }
 
     /// Passes the following rows to `visit`, while that returns true.
@@ -188,7 +217,7 @@ impl Scan {
                 }
                 Some(Pause::Seek) => {
                     self.bounds.0 = Bound::Excluded(encode(&self.key, Timestamp::MIN));
-                    self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
+                    self.entries = Entries::new(self.snapshot, &self.bounds, self.direction)?;
                 }
             }
         }
@@ -230,12 +259,12 @@ impl Scan {
             Direction::Backward => self.bounds.1 = Bound::Excluded(boundary),
         }
         self.ahead = None;
-        self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
+        self.entries = Entries::new(self.snapshot, &self.bounds, self.direction)?;
         Ok(())
     }
 
     /// Reads the versions of the next key, from the oldest on.
-    fn backward(&mut self) -> Result<Option<Found>, StorageError> {
+    fn backward(&mut self) -> Result<Option<Found<'s>>, StorageError> {
         let mut next = match self.ahead.take() {
             None => self.entries.next()?,
             ahead => ahead,
@@ -262,7 +291,7 @@ impl Scan {
     }
 
     /// Finds the current key's version with a seek.
-    fn look_up(&self) -> Result<Found, StorageError> {
+    fn look_up(&self) -> Result<Found<'s>, StorageError> {
         let Some((ts, entry)) = self.snapshot.find(&self.key, self.at)? else {
             return Ok(Found::Hidden);
         };
@@ -273,7 +302,7 @@ impl Scan {
     /// Goes to the last entry before the newest version that the key can have.
     fn pass_key(&mut self) -> Result<(), StorageError> {
         self.bounds.1 = Bound::Excluded(encode(&self.key, Timestamp::MAX));
-        self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
+        self.entries = Entries::new(self.snapshot, &self.bounds, self.direction)?;
         Ok(())
     }
 }
@@ -286,11 +315,9 @@ impl Iterator for Scan {
             return None;
         }
         let mut row = None;
-        let read = reading(|| {
-            self.rows(&mut |key, ts, value| {
-                row = Some(Row { key: key.to_vec(), ts, value: value.to_vec() });
-                false
-            })
+        let read = self.rows(&mut |key, ts, value| {
+            row = Some(Row { key: key.to_vec(), ts, value: value.to_vec() });
+            false
         });
         self.failed = read.is_err();
         read.map(|()| row).transpose()
@@ -341,10 +368,17 @@ pub(super) fn changed_between(
 
 /// All versions of a range; see [`DataSnapshot::versions`].
 pub struct Versions {
-    entries: Option<Entries>,
-    snapshot: DataSnapshot,
+    entries: Option<OwnedEntries>,
     hint: Hint,
     includes_hidden: bool,
+}
+
+self_cell! {
+    struct OwnedEntries {
+        owner: DataSnapshot,
+        #[not_covariant]
+        dependent: Entries,
+    }
 }
 
 impl Versions {
@@ -353,8 +387,8 @@ impl Versions {
         range: &KeyRange,
         includes_hidden: bool,
     ) -> Result<Self, StorageError> {
-        let entries = Some(Entries::all(snapshot, range)?);
-        Ok(Self { entries, snapshot: snapshot.clone(), hint: Hint::default(), includes_hidden })
+        let entries = Some(OwnedEntries::try_new(snapshot.clone(), |it| Entries::all(it, range))?);
+        Ok(Self { entries, hint: Hint::default(), includes_hidden })
     }
 }
 
@@ -362,17 +396,18 @@ impl Iterator for Versions {
     type Item = Result<(Vec<u8>, Timestamp, Option<Vec<u8>>), StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let entry = match next_entry(&mut self.entries, Entries::next)? {
-                Ok(entry) => entry,
-                Err(error) => return Some(Err(error)),
-            };
-            let (key, stored) = split(entry.position());
-            let ts = self.snapshot.loads().timestamp((key, stored), &mut self.hint);
-            if let Some(ts) = ts.or(self.includes_hidden.then_some(stored)) {
-                return Some(Ok((key.to_vec(), ts, entry.value().map(<[u8]>::to_vec))));
-            }
-        }
+        next_entry(&mut self.entries, |entries| {
+            entries.with_dependent_mut(|snapshot, entries| {
+                while let Some(entry) = entries.next()? {
+                    let (key, stored) = split(entry.position());
+                    let ts = snapshot.loads().timestamp((key, stored), &mut self.hint);
+                    if let Some(ts) = ts.or(self.includes_hidden.then_some(stored)) {
+                        return Ok(Some((key.to_vec(), ts, entry.value().map(<[u8]>::to_vec))));
+                    }
+                }
+                Ok(None)
+            })
+        })
     }
 }
 
@@ -396,7 +431,7 @@ impl Records {
         let end = prefix_end(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = (Bound::Included(prefix), end);
-        let stored = layers.stored.records.range_owned::<&[u8]>(range).map_err(failed)?;
+        let stored = layers.stored.records.range_owned(range).map_err(failed)?;
         let mut recent: Vec<_> = layers.memtables().flat_map(|it| it.records(prefix)).collect();
         if layers.memtables().count() > 1 {
             // The sort is stable, so the newest change of each record is kept.
@@ -437,7 +472,7 @@ impl Iterator for Records {
 /// The next entry of a range. After an error the range's position is undefined, so it is dropped.
 fn next_entry<R, T>(
     entries: &mut Option<R>,
-    next: fn(&mut R) -> Result<Option<T>, StorageError>,
+    next: impl FnOnce(&mut R) -> Result<Option<T>, StorageError>,
 ) -> Option<Result<T, StorageError>> {
     let range = entries.as_mut()?;
     let entry = reading(|| next(range));

@@ -37,7 +37,7 @@ impl<'v> StoredValue<'v> {
 }
 
 /// An encoded value. A short one needs no allocation.
-type Encoded = SmallVec<[u8; 96]>;
+type Encoded = SmallVec<u8, 96>;
 
 impl redb::Value for StoredValue<'static> {
     type SelfType<'a> = StoredValue<'a>;
@@ -61,7 +61,7 @@ impl redb::Value for StoredValue<'static> {
         let row = value.row.unwrap_or_default();
         let mut encoded = Encoded::with_capacity(1 + row.len());
         encoded.push(tag(value.row, value.is_linked));
-        encoded.extend_from_slice(row);
+        encoded.extend_from_slice_copy(row);
         encoded
     }
 

@@ -40,7 +40,7 @@ pub(super) fn link_before(
     end: Bound<&[u8]>,
 ) -> Result<Option<Timestamp>, redb::Error> {
     let first = encode(key, Timestamp::MAX);
-    let last = rows.range::<&[u8]>((Bound::Included(&*first), end))?.next_back().transpose()?;
+    let last = rows.range((Bound::Included(&*first), end))?.next_back().transpose()?;
     Ok(last.filter(|(_, value)| value.value().is_linked).map(|(it, _)| split(it.value()).1))
 }
 
@@ -50,7 +50,7 @@ fn first_from<V: Value + 'static>(
     key: &[u8],
 ) -> Result<Option<Vec<u8>>, redb::Error> {
     let first = encode(key, Timestamp::MAX);
-    let found = rows.range::<&[u8]>(first.as_slice()..)?.next().transpose()?;
+    let found = rows.range(first.as_slice()..)?.next().transpose()?;
     Ok(found.map(|(position, _)| position.value().to_vec()))
 }
 
@@ -230,7 +230,7 @@ impl<'t> Tables<'t> {
         let (mut removed, mut has_links, mut failure) = (0, false, None);
         let (start, end) = bounds(range);
         let positions = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
-        self.rows.retain_in::<&[u8], _>(positions, |position, value| {
+        self.rows.retain_in(positions, |position, value| {
             let is_kept = keep(&self.history, position, value).unwrap_or_else(|error| {
                 failure.get_or_insert(error);
                 true

@@ -132,7 +132,7 @@ impl Disk for FolderDisk {
             sync_folder(&self.folder.path).map_err(failed)?;
         }
         let reader = handle.try_clone().map_err(failed)?;
-        let file = FileBackend::new(handle).map_err(|error| StorageError::engine(&place, error))?;
+        let file = FileBackend::new(handle);
         Ok(Box::new(FolderFile { file, reader, name, syncs: self.syncs }))
     }
 
@@ -192,27 +192,29 @@ struct FolderFile {
 
 impl DiskFile for FolderFile {
     fn length(&self) -> io::Result<u64> {
-        self.file.len()
+        Ok(self.file.len()?)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match read_cached(&self.reader, offset, out) {
             Ok(length) if length == out.len() => Ok(()),
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => self.file.read(offset, out),
-            _ => blocking(|| self.file.read(offset, out)),
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                Ok(self.file.read(offset, out)?)
+            }
+            _ => Ok(blocking(|| self.file.read(offset, out))?),
         }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write(offset, data)
+        Ok(self.file.write(offset, data)?)
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_len(length)
+        Ok(self.file.set_len(length)?)
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.syncs { blocking(|| self.file.sync_data()) } else { Ok(()) }
+        if self.syncs { Ok(blocking(|| self.file.sync_data())?) } else { Ok(()) }
     }
 
     fn drop_cache(&self) -> io::Result<()> {

@@ -104,7 +104,7 @@ impl Sink for LogSink {
         let frees =
             changes[first..].iter().any(|(_, it)| matches!(it, Change::Purge(..) | Change::Remove));
         let may_fit = !has_vote && !frees && *bytes <= self.tail_bytes && journal.has_room(weight);
-        let record = may_fit.then(|| postcard::to_stdvec(&changes[first..]).ok()).flatten();
+        let record = may_fit.then(|| postcard::to_vec(&changes[first..]).ok()).flatten();
         match record.filter(|record| journal.has_room(record.len())) {
             Some(record) => journal.append(&record)?,
             None => {

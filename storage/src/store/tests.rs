@@ -463,7 +463,7 @@ fn entries_survive_a_crash_after_any_number_of_turns_of_the_journal() {
         let mut entries: Vec<(u64, Bytes)> = Vec::new();
         for appends in [1, 10, 11, 25] {
             let storage = open_on(&env, &disk).expect("intact");
-            assert!(storage.logs.entries(G, 0..u64::MAX).expect("readable") == entries);
+            assert_eq!(storage.logs.entries(G, 0..u64::MAX).expect("readable"), entries);
             for _ in 0..appends {
                 let (index, (done, appended)) = (entries.len() as u64, completion());
                 entries.push((index, index.to_le_bytes().repeat(12_500).into()));
@@ -473,7 +473,7 @@ fn entries_survive_a_crash_after_any_number_of_turns_of_the_journal() {
             disk.crash(appends);
         }
         let storage = open_on(&env, &disk).expect("intact");
-        assert!(storage.logs.entries(G, 0..u64::MAX).expect("readable") == entries);
+        assert_eq!(storage.logs.entries(G, 0..u64::MAX).expect("readable"), entries);
     });
 }
 

@@ -18,17 +18,17 @@ use super::{PATIENCE, connect, eventually, real_time};
 /// What is printed last when a cluster is up.
 const READY: &str = "Press Ctrl-C to stop.";
 
-/// The binary under test: `$MERIDIAN_BINARY`, or the one beside this test. `cargo test --workspace`
+/// The binary under test: `$MERIDIAN_BINARY`, or the one built with this test. `cargo test --workspace`
 /// builds it, because the server's own integration tests need it.
 pub(super) fn binary() -> PathBuf {
     if let Some(given) = std::env::var_os("MERIDIAN_BINARY") {
         return PathBuf::from(given);
     }
     let test = std::env::current_exe().expect("this test's path");
-    // target/<profile>/deps/<test>
-    let binary = test.ancestors().nth(2).expect("a target folder").join("meridian");
-    assert!(binary.exists(), "no {}: run cargo test --workspace", binary.display());
-    binary
+    // Cargo keeps tests in a folder below `target/<profile>`.
+    let found = test.ancestors().map(|folder| folder.join("meridian")).find(|it| it.is_file());
+    found
+        .unwrap_or_else(|| panic!("no binary above {}: run cargo test --workspace", test.display()))
 }
 
 /// The first of `count` consecutive ports that are free right now, below those that the system

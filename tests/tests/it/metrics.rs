@@ -1,7 +1,5 @@
 //! What the nodes count for `/metrics`, in virtual time.
 
-#![expect(clippy::float_cmp, reason = "the metrics are whole numbers")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use proc_macro::TokenStream;
 use quote::{format_ident, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{
-    FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Lifetime, ReturnType, Signature, Type,
-    TypeReference, parse_macro_input, parse_quote,
+    FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Lifetime, ReceiverKind, ReturnType, Signature,
+    Type, TypeReference, parse_macro_input, parse_quote,
 };
 
 /// Replaces `#[async_trait]` on the implementation of such a trait, with the same behavior.
@@ -20,7 +20,7 @@ use syn::{
 #[proc_macro_attribute]
 pub fn async_impl(_: TokenStream, item: TokenStream) -> TokenStream {
     let mut block = parse_macro_input!(item as ItemImpl);
-    let Some(name) = block.trait_.as_ref().and_then(|(_, path, _)| path.segments.last()) else {
+    let Some(name) = block.trait_.as_ref().and_then(|(path, _)| path.segments.last()) else {
         let error = syn::Error::new_spanned(&block.self_ty, "expected a trait implementation");
         return error.into_compile_error().into();
     };
@@ -84,8 +84,9 @@ fn boxed_signature(signature: &Signature, next: &mut dyn FnMut() -> Lifetime) ->
     for input in &mut boxed.inputs {
         match input {
             FnArg::Receiver(receiver) => {
-                let (lifetime, mutability) = (next(), receiver.mutability);
-                *receiver = parse_quote!(&#lifetime #mutability self);
+                if let ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
+                    *lifetime = Some(next());
+                }
             }
             FnArg::Typed(argument) => NameLifetimes(next).visit_type_mut(&mut argument.ty),
         }

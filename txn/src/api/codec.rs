@@ -7,7 +7,7 @@ use super::error::{Result, TxnError};
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     // An empty vector would be reallocated five times for a typical entry.
-    postcard::to_extend(value, Vec::with_capacity(128))
+    postcard::serialize_with_flavor(value, Vec::with_capacity(128))
         .map_err(|error| TxnError::Internal(error.to_string()))
 }
 

@@ -45,7 +45,7 @@ fn put_block(batch: &mut WriteBatch, changes: &[Mutation]) -> Result<()> {
             Mutation::Delete { .. } => (DELETE, [].as_slice()),
         };
         let stored: Stored<'_> = (kind, Bytes::new(change.key()), Bytes::new(value));
-        block = postcard::to_extend(&stored, block).map_err(malformed)?;
+        block = postcard::serialize_with_flavor(&stored, block).map_err(malformed)?;
     }
     batch.put_slice(last.key(), Timestamp::MIN, Some(&block));
     Ok(())

@@ -108,7 +108,7 @@ impl Sequencers {
     pub(super) fn records(&self, members: &[Member]) -> Vec<SequencerRecord> {
         let record = |voters: &Vec<NodeId>| {
             let leader = members.iter().find(|member| Some(&member.id) == voters.first());
-            let region = leader.map(|member| member.region.clone()).unwrap_or_default();
+            let region = leader.map_or_default(|member| member.region.clone());
             SequencerRecord { region, first_voters: voters.clone(), voters: voters.clone() }
         };
         self.0.iter().map(record).collect()

@@ -225,7 +225,7 @@ impl BoundaryHistory {
 
     /// The current boundaries.
     pub(super) fn last(&self) -> Arc<Boundaries> {
-        self.0.last().map(|(_, tablets)| Arc::clone(tablets)).unwrap_or_default()
+        self.0.last().map_or_default(|(_, tablets)| Arc::clone(tablets))
     }
 
     /// Whether the history has boundaries older than the current ones. If so, this node may still

@@ -52,7 +52,7 @@ fn create(
     given: Option<Sequencers>,
 ) -> Result<(Calendar, Vec<SequencerRecord>)> {
     let (view, membership, members) = (data.snapshot()?, roster.membership(), roster.members());
-    let replicated = Some(membership.sequencers.clone()).filter(|_| membership.version > 0);
+    let replicated = (membership.version > 0).then(|| membership.sequencers.clone());
     let in_order = Sequencers::in_order(&members, voters);
     if replicated.is_none() {
         Partitions::check(partitions, &members)?;

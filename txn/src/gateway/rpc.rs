@@ -92,7 +92,7 @@ impl<R: Rpc> Service for RpcService<R> {
         };
         let answer =
             node.uncertainty().timeout(HANDLER_TIMEOUT, tracker.track(request.serve(&node))).await;
-        let answer = postcard::to_extend(
+        let answer = postcard::serialize_with_flavor(
             &(tracker.served(), node.stamp()),
             Vec::from(answer.map_err(|_| late())?),
         );

@@ -58,7 +58,7 @@ impl Fences {
 
     /// The last time at or before `at` when the table's fence was raised, or timestamp 0 if none.
     pub(crate) fn raised_at(&self, table: u64, at: Timestamp) -> Timestamp {
-        self.fence(table, at).map(|fence| fence.since).unwrap_or_default()
+        self.fence(table, at).map_or_default(|fence| fence.since)
     }
 
     fn fence(&self, table: u64, at: Timestamp) -> Option<&Fence> {

@@ -79,7 +79,7 @@ impl EngineSettings {
     #[must_use]
     pub fn of(protocol: Protocol) -> Self {
         let named = |it: TimestampSource| Self { description: it.name().to_owned(), partitions: 1 };
-        protocol.fixed_timestamps().map(named).unwrap_or_default()
+        protocol.fixed_timestamps().map_or_default(named)
     }
 }
 

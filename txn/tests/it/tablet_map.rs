@@ -21,7 +21,7 @@ async fn write_map(node: &Node, mutations: Vec<Mutation>) {
 
 async fn add_tombstones(node: &Node, ids: impl Iterator<Item = u64>) {
     let tombstones = ids.map(TabletId::new).map(|tablet| {
-        let value = postcard::to_stdvec(&DirectoryRow::Gone { tablet, into: None });
+        let value = postcard::to_vec(&DirectoryRow::Gone { tablet, into: None });
         Mutation::Put { key: directory_key(tablet), value: value.expect("encodes") }
     });
     write_map(node, tombstones.collect()).await;

@@ -173,7 +173,7 @@ impl<'a> Facets<'a> {
                 && distinct(pairs).len() > values(Dimension::Transaction).len()
         });
         dimensions.retain(|dimension| Some(*dimension) != other);
-        let names = other.map(values).unwrap_or_default();
+        let names = other.map_or_default(values);
         let index = |cell: &Cell<'_>| match other {
             Some(other) => names.iter().position(|name| *name == other.value(cell)),
             None => protocols.iter().position(|protocol| *protocol == cell.protocol()),

@@ -158,7 +158,7 @@ impl Ranged for Scale {
 impl ValueFormatter<f64> for Scale {
     fn format_ext(&self, value: &f64) -> String {
         let tick = self.ticks.iter().find(|(at, _)| at.total_cmp(value).is_eq());
-        tick.map(|(_, label)| label.clone()).unwrap_or_default()
+        tick.map_or_default(|(_, label)| label.clone())
     }
 }
 

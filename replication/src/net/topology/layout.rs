@@ -157,7 +157,7 @@ pub(super) fn read(text: &str) -> Result<Table, Problem> {
     let sheets = DELIMITERS.map(|delimiter| Sheet::split(text, delimiter));
     let sheet = sheets.iter().max_by_key(|sheet| sheet.fit()).unwrap_or(&sheets[0]);
     // Names may have spaces, so those separate fields only if no other delimiter finds a number.
-    let words = Some(Sheet::of_words(text)).filter(|_| sheet.fit().0 == 0);
+    let words = (sheet.fit().0 == 0).then(|| Sheet::of_words(text));
     let table = sheet.table().or_else(|| words?.read());
     table.unwrap_or_else(|| {
         Err(match sheet.records.first() {

@@ -149,7 +149,7 @@ pub fn reason(error: &tokio_postgres::Error) -> String {
         None => {
             let causes =
                 std::iter::successors(Some(error as &dyn std::error::Error), |own| own.source());
-            causes.last().map(ToString::to_string).unwrap_or_default()
+            causes.last().map_or_default(ToString::to_string)
         }
     }
 }

@@ -54,8 +54,7 @@ impl Testbed<'_> {
 
     fn placement(&self) -> Vec<String> {
         let (kind, groups): (_, Vec<_>) = if self.settings.protocol == Protocol::Calvin {
-            let all =
-                running_nodes(&self.cluster).first().map(|it| it.sequencers()).unwrap_or_default();
+            let all = running_nodes(&self.cluster).first().map_or_default(|it| it.sequencers());
             ("sequencer", all.into_iter().map(|it| (Some(it.preferred_leader), it)).collect())
         } else {
             (

@@ -565,7 +565,7 @@ impl<'a> Testbed<'a> {
             Protocol::Calvin => {
                 let first =
                     self.cluster.numbers().first().and_then(|node| self.cluster.node(*node));
-                let groups = first.map(|node| node.sequencers()).unwrap_or_default().into_iter();
+                let groups = first.map_or_default(|node| node.sequencers()).into_iter();
                 let replicas = |group: TabletDescriptor| Replicas {
                     leader: place(group.preferred_leader),
                     all: group.voters.into_iter().map(place).collect(),

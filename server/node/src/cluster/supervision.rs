@@ -38,7 +38,7 @@ impl Cluster {
     /// A node's first failures, in order.
     #[must_use]
     pub fn failures(&self, number: u64) -> Vec<Failure> {
-        self.lock().get(&number).map(|slot| slot.failures.clone()).unwrap_or_default()
+        self.lock().get(&number).map_or_default(|slot| slot.failures.clone())
     }
 
     /// Waits until some node serves. Damaged nodes get time to be rebuilt, and are named if that fails.

@@ -8,6 +8,9 @@ use pgwire::api::auth::sasl::scram::{
     ScramSecret, ScramServerAuth, ScramServerAuthWaitingForClientFinal,
 };
 use pgwire::error::PgWireError;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc5912;
 
 const PLAIN: &str = "SCRAM-SHA-256";
 const WITH_BINDING: &str = "SCRAM-SHA-256-PLUS";
@@ -40,12 +43,30 @@ fn refused(reason: &PgWireError) -> SqlError {
     }
 }
 
+/// Whether pgwire and clients agree on the hash of a certificate. For other signature algorithms pgwire
+/// takes SHA-256, while libpq fails (Ed25519) or may take another hash (RSA-PSS).
+fn can_bind(certificate: &[u8]) -> bool {
+    let algorithms = [
+        rfc5912::SHA_1_WITH_RSA_ENCRYPTION,
+        rfc5912::SHA_256_WITH_RSA_ENCRYPTION,
+        rfc5912::SHA_384_WITH_RSA_ENCRYPTION,
+        rfc5912::SHA_512_WITH_RSA_ENCRYPTION,
+        rfc5912::ECDSA_WITH_SHA_256,
+        rfc5912::ECDSA_WITH_SHA_384,
+        rfc5912::ECDSA_WITH_SHA_512,
+    ];
+    Certificate::from_der(certificate)
+        .is_ok_and(|it| algorithms.contains(&it.signature_algorithm().oid))
+}
+
 impl Offer {
-    /// Offers channel binding to the certificate (in DER) that the client was shown, if pgwire supports its
-    /// signature algorithm.
+    /// Offers channel binding to the certificate (in DER) that the client was shown, if its signature
+    /// algorithm permits that.
     pub fn new(certificate: Option<&[u8]>) -> Self {
         let mut server = ScramServerAuth::new();
-        if let Some(certificate) = certificate.map(|it| STANDARD.encode(it)) {
+        if let Some(certificate) =
+            certificate.filter(|it| can_bind(it)).map(|it| STANDARD.encode(it))
+        {
             let pem =
                 format!("-----BEGIN CERTIFICATE-----\n{certificate}\n-----END CERTIFICATE-----\n");
             if let Err(error) = server.configure_certificate(pem.as_bytes()) {

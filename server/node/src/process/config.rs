@@ -394,7 +394,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         }
         (None, None) => None,
     };
-    let added = topology.as_ref().map(Topology::longest_round_trip).unwrap_or_default();
+    let added = topology.as_ref().map_or_default(Topology::longest_round_trip);
     let voters = check_voters(file.placement.voters.as_ref(), entries.len())?;
     let placement = check_placement(&file.placement, &entries)?;
     let splits = check_splits(&file.tablets)?;

@@ -74,7 +74,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     question: Question,
     patience: Duration,
 ) -> Result<T, String> {
-    let request = postcard::to_stdvec(&question).map_err(|error| error.to_string())?;
+    let request = postcard::to_vec(&question).map_err(|error| error.to_string())?;
     let answer = transport.call(node, SERVICE, request.into(), patience).await;
     let answer = answer.map_err(|error| error.to_string())?;
     postcard::from_bytes(&answer).map_err(|error| error.to_string())
@@ -119,11 +119,11 @@ impl NodeService {
 impl Service for NodeService {
     async fn call(&self, _from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let answer = match postcard::from_bytes(&request).map_err(ServiceError::new)? {
-            Question::About => postcard::to_stdvec(&self.about()),
-            Question::Links { patience } => postcard::to_stdvec(&self.links(patience).await),
+            Question::About => postcard::to_vec(&self.about()),
+            Question::Links { patience } => postcard::to_vec(&self.links(patience).await),
             Question::Protocol => {
                 let is_serving = self.condition.engine().is_some();
-                postcard::to_stdvec(&NodeProtocol { protocol: self.protocol, is_serving })
+                postcard::to_vec(&NodeProtocol { protocol: self.protocol, is_serving })
             }
         };
         Ok(answer.map_err(ServiceError::new)?.into())

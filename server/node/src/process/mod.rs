@@ -395,7 +395,7 @@ async fn announce(node: Arc<Node>, env: Env) {
 
 fn banner(process: &Process, console: Option<&str>) -> String {
     let (config, protocol) = (&process.config, process.protocol().name());
-    let console = console.map(|url| format!("Web console        {url}\n")).unwrap_or_default();
+    let console = console.map_or_default(|url| format!("Web console        {url}\n"));
     let region = config.own().map_or("", |own| own.region.as_str());
     let (host, port) = config.sql.rsplit_once(':').unwrap_or((&config.sql, "5433"));
     let host = if host == "0.0.0.0" || host == "[::]" { "127.0.0.1" } else { host };

@@ -51,7 +51,7 @@ impl Peers {
     pub fn own_contact(&self) -> Contact {
         let own = self.config.own();
         Contact {
-            address: own.map(|own| own.address.clone()).unwrap_or_default(),
+            address: own.map_or_default(|own| own.address.clone()),
             sql: own.and_then(|own| own.sql.clone()).or_else(|| Some(self.config.sql.clone())),
             store: Some(self.passport.identity().store().to_string()),
         }

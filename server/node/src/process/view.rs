@@ -52,7 +52,7 @@ impl View {
     }
 
     fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let members = self.node.upgrade().map(|node| node.current_members()).unwrap_or_default();
+        let members = self.node.upgrade().map_or_default(|node| node.current_members());
         let mut ids: Vec<NodeId> = members.iter().map(|member| member.id).collect();
         ids.sort_unstable();
         ids.into_iter()

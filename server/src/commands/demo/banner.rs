@@ -21,7 +21,7 @@ pub(super) fn banner_with_console(
     protocol: Protocol,
     url: Option<&str>,
 ) -> String {
-    let console = url.map(|url| format!("Web console        {url}\n")).unwrap_or_default();
+    let console = url.map_or_default(|url| format!("Web console        {url}\n"));
     let mut text = format!("Meridian {} is running.\n\n", env!("CARGO_PKG_VERSION"));
     text.push_str(&nodes(config).trim_fmt());
     let _ = write!(text, "\n\nRound trips, {}", config.topology.name());

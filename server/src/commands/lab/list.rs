@@ -62,7 +62,7 @@ fn described(name: &str) -> Result<(usize, String), ExperimentError> {
         return Ok((runs.sum::<Result<_, _>>()?, suite.title));
     }
     let runs = Experiment::read(name, text)?.runs;
-    Ok((runs.len(), runs.first().map(|(_, it)| it.title.clone()).unwrap_or_default()))
+    Ok((runs.len(), runs.first().map_or_default(|(_, it)| it.title.clone())))
 }
 
 /// `meridian lab list`: prints the name, size and title of each shipped experiment.

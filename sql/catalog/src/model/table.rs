@@ -249,7 +249,6 @@ impl TableInfo {
     }
 
     /// The columns that an index is made of: those that are indexed.
-    #[must_use]
     pub fn indexed_columns(&self) -> impl ExactSizeIterator<Item = &ColumnInfo> {
         let indexed = self.index.map_or(0, |index| index.indexed);
         self.columns[..indexed].iter()
@@ -285,7 +284,6 @@ impl TableInfo {
     }
 
     /// The columns of the primary key, in the key's order.
-    #[must_use]
     pub fn key_columns(&self) -> impl ExactSizeIterator<Item = &ColumnInfo> {
         self.primary_key.iter().map(|&position| &self.columns[position])
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, make_comparator};
 use datafusion::arrow::compute::SortOptions;
-use datafusion::arrow::datatypes::{DataType, FieldRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::functions_aggregate::min_max::{max_udaf, min_udaf};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
@@ -103,7 +103,8 @@ impl AggregateUDFImpl for Extreme {
             | PgType::Array(BaseType::Varchar | BaseType::Jsonb) => {
                 own.field(field.name(), true).with_data_type(field.data_type().clone())
             }
-            _ => field.as_ref().clone(),
+            // The extreme of a `varchar` is a `text`, and that of a `regclass` an `oid`.
+            _ => Field::new(field.name(), field.data_type().clone(), true),
         }))
     }
 

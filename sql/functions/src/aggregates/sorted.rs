@@ -46,10 +46,6 @@ impl AggregateUDFImpl for Sorted {
         self.0.return_field(fields)
     }
 
-    fn is_nullable(&self) -> bool {
-        self.0.is_nullable()
-    }
-
     fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {
         self.0.default_value(data_type)
     }

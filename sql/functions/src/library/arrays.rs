@@ -50,7 +50,7 @@ fn dimensions(value: &Value) -> Vec<usize> {
     match value {
         Value::List(items) if !items.is_empty() => {
             let mut all = vec![items.len()];
-            all.extend(items.first().map(dimensions).unwrap_or_default());
+            all.extend(items.first().map_or_default(dimensions));
             all
         }
         _ => Vec::new(),

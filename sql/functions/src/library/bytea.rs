@@ -47,7 +47,7 @@ fn of_hex(text: &str) -> Result<Vec<u8>, SqlError> {
     if !digits.len().is_multiple_of(2) {
         return Err(invalid("invalid hexadecimal data: odd number of digits"));
     }
-    Ok(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+    Ok(digits.as_chunks::<2>().0.iter().map(|pair| pair[0] << 4 | pair[1]).collect())
 }
 
 fn of_escapes(text: &str) -> Result<Vec<u8>, SqlError> {

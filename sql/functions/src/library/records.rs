@@ -56,8 +56,8 @@ impl ScalarUDFImpl for Record {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        let pairs = args.scalar_arguments.chunks_exact(2).zip(args.arg_fields.chunks_exact(2));
-        let field = |(names, fields): (&[Option<&ScalarValue>], &[FieldRef])| match names[0] {
+        let pairs = args.scalar_arguments.as_chunks().0.iter().zip(args.arg_fields.as_chunks().0);
+        let field = |(names, fields): (&[Option<&ScalarValue>; 2], &[FieldRef; 2])| match names[0] {
             Some(ScalarValue::Utf8(Some(name))) => {
                 Ok(fields[1].as_ref().clone().with_name(name).with_nullable(true))
             }

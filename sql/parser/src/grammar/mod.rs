@@ -159,11 +159,12 @@ pub(crate) fn bracket_arrays(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
-/// `SELECT top FROM t`: sqlparser would read SQL Server's clause.
-pub(crate) fn plain_top(tokens: &mut [TokenWithSpan]) {
+/// Makes names of keywords that only other dialects have. In `SELECT top FROM t`, sqlparser would read SQL
+/// Server's clause, in `SELECT a glob` SQLite's operator, and in `CREATE INDEX async` an option.
+pub(crate) fn plain_names(tokens: &mut [TokenWithSpan]) {
     for token in tokens {
         if let Token::Word(word) = &mut token.token
-            && word.keyword == Keyword::TOP
+            && matches!(word.keyword, Keyword::TOP | Keyword::GLOB | Keyword::ASYNC)
         {
             word.keyword = Keyword::NoKeyword;
         }

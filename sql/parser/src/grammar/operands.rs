@@ -123,7 +123,6 @@ pub(super) fn precise_interval(parser: &mut Parser) -> Option<Result<Expr, Parse
             kind: CastKind::DoubleColon,
             expr: Box::new(Expr::Value(parser.parse_value()?)),
             data_type: DataType::Interval { fields: None, precision },
-            array: false,
             format: None,
         })
     }))

@@ -1,7 +1,7 @@
 //! The DDL statements whose PostgreSQL syntax sqlparser lacks.
 
 use datafusion::sql::sqlparser::ast::{
-    DataType, Ident, ObjectName, OnCommit, Query, SetExpr, SqlOption, Statement,
+    DataType, Expr, Ident, ObjectName, OnCommit, Query, SetExpr, SqlOption, Statement,
 };
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -540,7 +540,7 @@ fn table_as(parser: &mut Parser<'_>) -> Result<NewTable, ParserError> {
 }
 
 /// `SELECT ... INTO t`, as the CREATE TABLE AS that it stands for.
-pub(crate) fn select_into(statement: &Statement) -> Option<Definition> {
+pub(crate) fn select_into(statement: &Statement) -> Option<Result<Definition, ParserError>> {
     let Statement::Query(query) = statement else { return None };
     let mut first = query.body.as_ref();
     // Of several SELECTs the first one says it.
@@ -557,8 +557,13 @@ pub(crate) fn select_into(statement: &Statement) -> Option<Definition> {
     }
     let SetExpr::Select(select) = first else { return None };
     let into = select.into.take()?;
-    let table = NewTable::new(into.name, into.temporary);
-    Some(Definition::TableAs(TableAs { table, query, with_data: true }))
+    let name = match into.targets.as_slice() {
+        [Expr::Identifier(name)] => vec![name.clone()],
+        [Expr::CompoundIdentifier(parts)] => parts.clone(),
+        _ => return Some(Err(ParserError::ParserError("INTO takes one table name".to_owned()))),
+    };
+    let table = NewTable::new(name.into(), into.temporary);
+    Some(Ok(Definition::TableAs(TableAs { table, query, with_data: true })))
 }
 
 fn alter_view(parser: &mut Parser<'_>) -> Result<Definition, ParserError> {

@@ -170,7 +170,7 @@ impl ScanContext {
         reserves: Reserves,
         uncertain: Option<Arc<UncertainReads>>,
     ) -> Self {
-        let reading = reads.at().map(|at| readers.read_at(at).into()).unwrap_or_default();
+        let reading = reads.at().map_or_default(|at| readers.read_at(at).into());
         Self { reads, high_water, readers, reading, fences, reserves, uncertain }
     }
 

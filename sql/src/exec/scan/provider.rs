@@ -133,7 +133,7 @@ impl TableProvider for TabletTable {
     fn scan<'s: 'f, 'a: 'f, 'b: 'f, 'c: 'f, 'f>(
         &'s self,
         state: &'a dyn Session,
-        projection: Option<&'b Vec<usize>>,
+        projection: Option<&'b [usize]>,
         filters: &'c [Expr],
         limit: Option<usize>,
     ) -> BoxFuture<'f, Result<Arc<dyn ExecutionPlan>>> {
@@ -162,7 +162,7 @@ impl TableProvider for TabletTable {
 impl TabletTable {
     fn plan<'a>(
         &'a self,
-        projection: Option<&'a Vec<usize>>,
+        projection: Option<&'a [usize]>,
         filters: &'a [Expr],
         limit: Option<usize>,
         past: Option<Timestamp>,
@@ -177,7 +177,7 @@ impl TabletTable {
     /// The scan that a statement reads the table with, which may read as of `past`.
     pub(crate) async fn read(
         &self,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
         past: Option<Timestamp>,
@@ -186,7 +186,7 @@ impl TabletTable {
         let scan = Scan {
             table: Arc::clone(&self.table),
             parts: Vec::new(),
-            projection: projection.cloned().unwrap_or_else(all),
+            projection: projection.map_or_else(all, <[usize]>::to_vec),
             filters: filters.to_vec(),
             partial: None,
             limit,

@@ -68,7 +68,7 @@ pub(super) fn uncast(expr: &mut Expr) {
 /// small integer is no `bigint`.
 pub(crate) fn told_as(value: ScalarValue, pg_type: PgType) -> Expr {
     let told = [(PG_TYPE_KEY.to_owned(), pg_type.tag())];
-    let field = Field::new("", value.data_type(), true).with_metadata(told.into());
+    let field = Field::new("", value.data_type(), true).with_metadata(told);
     Expr::Literal(value, Some(FieldMetadata::from(&field)))
 }
 

@@ -223,7 +223,7 @@ impl TypePlanner for PgTypePlanner {
         let mut field = pg_type.field("", true);
         if pg_type == PgType::Text {
             // Else it would keep what is told of the document that becomes a text.
-            field = field.with_metadata([(PG_TYPE_KEY.to_owned(), pg_type.to_string())].into());
+            field = field.with_metadata([(PG_TYPE_KEY.to_owned(), pg_type.to_string())]);
         }
         Ok(Some(Arc::new(field)))
     }

@@ -20,7 +20,9 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, lit};
+use datafusion::logical_expr::{
+    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, Values, lit,
+};
 use meridian_sql_functions as functions;
 use meridian_sql_functions::aggregates;
 use meridian_sql_functions::arithmetic::float;
@@ -98,8 +100,23 @@ fn coerce_node(
         _ if limits => settled(operators::cast(expr, PgType::Int8)),
         _ => settled(expr),
     })?;
-    // An input's types may have changed below.
-    grouping::merged(node.data.recompute_schema()?)
+    match node.data {
+        LogicalPlan::Values(values) => with_column_precision(values).map(LogicalPlan::Values),
+        // An input's types may have changed below.
+        node => grouping::merged(node.recompute_schema()?),
+    }
+}
+
+/// Widens each number in VALUES to the precision of its column, because an Arrow array has only one.
+fn with_column_precision(mut values: Values) -> Result<Values> {
+    for row in &mut values.values {
+        for (value, column) in row.iter_mut().zip(values.schema.fields()) {
+            if let DataType::Decimal128(..) = column.data_type() {
+                *value = std::mem::take(value).cast_to(column.data_type(), &DFSchema::empty())?;
+            }
+        }
+    }
+    Ok(values)
 }
 
 /// Settles an expression that stands alone.

@@ -92,7 +92,8 @@ impl ast::VisitorMut for Marker<'_> {
     fn post_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<()> {
         let Some(with) = &mut query.with else { return ControlFlow::Continue(()) };
         for table in &mut with.cte_tables {
-            let kind = match table.materialized {
+            // Without the keyword, DataFusion does not plan a shared query of its own.
+            let kind = match table.materialized.take() {
                 Some(ast::CteAsMaterialized::Materialized) => MATERIALIZED,
                 _ if self.may_be_volatile(&table.query) => MAY_BE_VOLATILE,
                 _ => continue,
@@ -245,7 +246,7 @@ impl ExtensionPlanner for SharedPlanner {
         };
         let mut buffers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = buffers.iter().find(|(identity, _)| *identity == shared.identity);
-        let buffer = known.map(|(_, buffer)| Arc::clone(buffer)).unwrap_or_default();
+        let buffer = known.map_or_default(|(_, buffer)| Arc::clone(buffer));
         buffers.push((shared.identity.clone(), Arc::clone(&buffer)));
         let properties = single_partition(input.schema());
         Ok(Some(Arc::new(SharedExec { input: Arc::clone(input), buffer, properties })))

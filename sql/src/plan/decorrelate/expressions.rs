@@ -413,9 +413,6 @@ fn three_valued(found: Expr, unknown: Expr, negated: bool) -> Result<Expr> {
 /// What an aggregate answers to no row, if that isn't NULL.
 fn of_no_row(aggregate: &Expr) -> Option<Expr> {
     let Expr::AggregateFunction(call) = aggregate.clone().unalias() else { return None };
-    if call.func.is_nullable() {
-        return None;
-    }
     let value = call.func.default_value(&datafusion::arrow::datatypes::DataType::Int64).ok()?;
     (!value.is_null()).then(|| lit(value))
 }

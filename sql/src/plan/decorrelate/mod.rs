@@ -326,7 +326,7 @@ impl Unnesting<'_> {
 
     /// An inner join, whose condition is as good behind it.
     fn inner(&mut self, mut join: Join) -> Result<LogicalPlan> {
-        let conditions = join.filter.take().map(split_conjunction_owned).unwrap_or_default();
+        let conditions = join.filter.take().map_or_default(split_conjunction_owned);
         let (asking, plain): (Vec<_>, Vec<_>) = conditions.into_iter().partition(contains_subquery);
         join.filter = conjunction(plain);
         match conjunction(asking) {
@@ -340,7 +340,7 @@ impl Unnesting<'_> {
     /// Any other join: what its condition asks of one side is answered there.
     fn outer(&mut self, mut join: Join) -> Result<LogicalPlan> {
         let columns = join.schema.columns();
-        let conditions = join.filter.take().map(split_conjunction_owned).unwrap_or_default();
+        let conditions = join.filter.take().map_or_default(split_conjunction_owned);
         let mut on_its_side = |part: Expr| {
             if !contains_subquery(&part) {
                 return Ok(Transformed::new(part, false, TreeNodeRecursion::Jump));
@@ -391,7 +391,7 @@ impl Unnesting<'_> {
             rows.push(Arc::new(self.node(LogicalPlan::Projection(row))?));
         }
         match rows.len() {
-            1 => Ok(rows.pop().map(Arc::unwrap_or_clone).unwrap_or_default()),
+            1 => Ok(rows.pop().map_or_default(Arc::unwrap_or_clone)),
             _ => Union::try_new_with_loose_types(rows).map(LogicalPlan::Union),
         }
     }

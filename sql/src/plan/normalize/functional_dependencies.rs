@@ -10,7 +10,6 @@
 //! Source: `aggregate_functional_dependencies` in `datafusion-common`, `Unnest::try_new` in
 //! `datafusion-expr`.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
@@ -19,14 +18,10 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecu
 use datafusion::common::{Result, internal_err};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::planner::{
-    PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
-};
 use datafusion::logical_expr::{
     Aggregate, ColumnarValue, Expr, LogicalPlan, Projection, ReturnFieldArgs, ScalarFunctionArgs,
     ScalarUDF, ScalarUDFImpl, Signature, TableScan, TableScanBuilder, Volatility,
 };
-use datafusion::sql::sqlparser::ast::TableFactor;
 
 use crate::exec::scan::tablet_provider;
 use crate::rewrite::tags::SAME;
@@ -61,42 +56,13 @@ pub(crate) fn forgotten(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Hides the keys of a subquery or WITH query that unnests an array, as soon as it is planned.
 /// DataFusion adds the columns that seem to follow from a key to a GROUP BY of that key.
-pub(crate) fn relation_planners() -> &'static [Arc<dyn RelationPlanner>] {
-    static PLANNERS: LazyLock<[Arc<dyn RelationPlanner>; 1]> =
-        LazyLock::new(|| [Arc::new(UnnestedRelations)]);
-    &*PLANNERS
-}
-
-#[derive(Debug)]
-struct UnnestedRelations;
-
-impl RelationPlanner for UnnestedRelations {
-    fn plan_relation(
-        &self,
-        mut relation: TableFactor,
-        context: &mut dyn RelationPlannerContext,
-    ) -> Result<RelationPlanning> {
-        thread_local! {
-            /// Set while DataFusion offers this planner the relation that it has just handed back.
-            static HANDED_BACK: Cell<bool> = const { Cell::new(false) };
-        }
-        let alias = match &mut relation {
-            TableFactor::Derived { alias, .. } | TableFactor::Table { alias, args: None, .. }
-                if !HANDED_BACK.take() =>
-            {
-                alias.take()
-            }
-            _ => return Ok(RelationPlanning::Original(Box::new(relation))),
-        };
-        HANDED_BACK.set(true);
-        let mut plan = context.plan(relation)?;
-        if !plan.schema().functional_dependencies().is_empty()
-            && plan.any_node(|node| Ok(matches!(node, LogicalPlan::Unnest(_))))?
-        {
-            plan = without_keys(plan)?;
-        }
-        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, alias))))
+pub(crate) fn without_unnested_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
+    if !plan.schema().functional_dependencies().is_empty()
+        && plan.any_node(|node| Ok(matches!(node, LogicalPlan::Unnest(_))))?
+    {
+        return without_keys(plan);
     }
+    Ok(plan)
 }
 
 /// Whether rows are grouped by a key, as far as DataFusion knows, and perhaps by more.

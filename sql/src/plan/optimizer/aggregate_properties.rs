@@ -15,11 +15,12 @@ use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_expr::window::{SlidingAggregateWindowExpr, WindowExpr};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
-use datafusion::physical_plan::aggregates::{AggregateExec, AggregateOutputMode};
+use datafusion::physical_plan::aggregates::{
+    AggregateExec, AggregateOutputMode, GroupClusteringMode,
+};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{
-    DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, InputOrderMode,
-    PlanProperties,
+    DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties,
 };
 
 /// DataFusion assumes that a column which is constant, or equal to another, in the input of grouping
@@ -149,8 +150,8 @@ impl HidingExec {
             Hidden::Everything => EquivalenceProperties::new(input.schema()),
             Hidden::OrderOfHashedGroups => {
                 let mut known = input.equivalence_properties().clone();
-                let mode = input.downcast_ref().map(AggregateExec::input_order_mode);
-                if matches!(mode, None | Some(InputOrderMode::Linear)) {
+                let mode = input.downcast_ref().map(AggregateExec::group_clustering_mode);
+                if matches!(mode, None | Some(GroupClusteringMode::None)) {
                     known.clear_orderings();
                 }
                 known

@@ -11,6 +11,7 @@
 //! | `EliminateJoin` | relies on keys that DataFusion tracks wrongly; see `normalize::functional_dependencies` |
 //! | `PropagateEmptyRelation` | its NULL columns lose the types that Arrow does not have |
 //! | `SingleDistinctToGroupBy` | regroups with DataFusion's own `sum`, whose types differ from ours |
+//! | `EliminateAggregateDistinct`, `EliminateConstantJoin` | not verified against PostgreSQL |
 //! | `EliminateGroupByConstant`, `FilterNullJoinKeys`, `ExtractLeafExpressions`, `PushDownLeafProjections` | no gain for these plans |
 //! | `AggregateStatistics` | takes an inner aggregate's answer for that of an outer one with a FILTER |
 //! | `TopKAggregation`, `WindowTopN`, `LimitPushPastWindows` | discard rows early; not verified for NULL and NaN |
@@ -22,7 +23,6 @@ mod build_side;
 mod checked_arithmetic;
 mod computed_keys;
 mod cross_joins;
-mod duplicate_names;
 mod dynamic_filters;
 mod frame_exclusion;
 mod order_of_joins;
@@ -85,6 +85,7 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
 
 /// The rules for physical plans, in order.
 pub(super) fn physical_rules() -> Vec<PhysicalRule> {
+    use physical::filter_pushdown::FilterPushdown;
     use physical::output_requirements::OutputRequirements;
     let projections = || Optional(physical::projection_pushdown::ProjectionPushdown::new());
     vec![
@@ -95,7 +96,8 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
         Arc::new(build_side::BuildOnUnnest),
-        Arc::new(duplicate_names::PushDownConditions),
+        // This is how a scan learns of a comparison with a scalar subquery.
+        Arc::new(FilterPushdown::new()),
         Arc::new(order_of_joins::HideOrderOfBuildSide),
         Arc::new(HideFalseOrders(ordering::KeepOrder(
             physical::ensure_requirements::EnsureRequirements::new(),
@@ -108,14 +110,25 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(projections()),
         Arc::new(physical::pushdown_sort::PushdownSort::new()),
         Arc::new(physical::ensure_coop::EnsureCooperative::new()),
-        Arc::new(duplicate_names::PushDownJoinKeys),
+        // Only hash joins make dynamic filters: `base_state` turns off those of sorts and aggregates.
+        Arc::new(FilterPushdown::new_post_optimization()),
         Arc::new(dynamic_filters::OnlyInScans),
-        Arc::new(physical::sanity_checker::SanityCheckPlan::new()),
-        Arc::new(FirstByIndex),
-        Arc::new(window_inputs::KeepWindowInputs(CheckedArithmetic)),
-        Arc::new(JoinBounds),
-        Arc::new(DividedAggregates),
     ]
+}
+
+/// Runs the rules that follow DataFusion's final check of a physical plan. They keep the order of rows, but
+/// replace operators and expressions by some for which DataFusion could not prove that order again.
+pub(super) fn finish(
+    plan: Arc<dyn ExecutionPlan>,
+    config: &ConfigOptions,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let rules: [&dyn PhysicalOptimizerRule; 4] = [
+        &FirstByIndex,
+        &window_inputs::KeepWindowInputs(CheckedArithmetic),
+        &JoinBounds,
+        &DividedAggregates,
+    ];
+    rules.into_iter().try_fold(plan, |plan, rule| rule.optimize(plan, config))
 }
 
 /// Whether an OFFSET lies on a volatile select list, which must also run for the skipped rows.

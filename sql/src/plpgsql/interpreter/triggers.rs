@@ -15,8 +15,8 @@ use crate::plpgsql::program::{FOUND, Kind, Variable};
 pub(in crate::plpgsql) fn trigger_variables(
     table: Option<&TableInfo>,
 ) -> impl Iterator<Item = Variable> {
-    let rows = ["old", "new"]
-        .map(|name| Variable::new(name, Kind::Row(table.map(row_type).unwrap_or_default())));
+    let rows =
+        ["old", "new"].map(|name| Variable::new(name, Kind::Row(table.map_or_default(row_type))));
     let others = [
         ("tg_name", PgType::Name),
         ("tg_when", PgType::Text),

@@ -130,7 +130,7 @@ impl VisitorMut for Dialect {
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
                 // DataFusion knows the backslash only.
                 if let Some(escape) = escape_char.take_if(|escape| !is_backslash(escape)) {
-                    let args = vec![build::take(pattern), Expr::Value(escape)];
+                    let args = vec![build::take(pattern), *escape];
                     **pattern = build::call("like_escape", args);
                 }
             }
@@ -149,8 +149,8 @@ impl VisitorMut for Dialect {
     }
 }
 
-fn is_backslash(escape: &ast::ValueWithSpan) -> bool {
-    matches!(&escape.value, Value::SingleQuotedString(text) if text == "\\")
+fn is_backslash(escape: &Expr) -> bool {
+    matches!(escape, Expr::Value(it) if matches!(&it.value, Value::SingleQuotedString(text) if text == "\\"))
 }
 
 /// Whether a collation compares bytes, as all comparisons here do.

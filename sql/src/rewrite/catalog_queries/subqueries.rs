@@ -317,7 +317,6 @@ pub(super) fn name_the_tables(select: &mut Select) {
                     kind: CastKind::DoubleColon,
                     expr: inner,
                     data_type,
-                    array: false,
                     format: None,
                 };
             }

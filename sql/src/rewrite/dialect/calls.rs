@@ -101,7 +101,7 @@ fn sort_distinct(function: &mut Function) {
         && list.clauses.is_empty()
         && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(value))) = list.args.first()
     {
-        let options = OrderByOptions { asc: None, nulls_first: None };
+        let options = OrderByOptions::default();
         let by = OrderByExpr { expr: value.clone(), options, with_fill: None };
         list.clauses.push(FunctionArgumentClause::OrderBy(vec![by]));
     }
@@ -240,7 +240,6 @@ fn real(expr: Expr) -> Expr {
         kind: CastKind::DoubleColon,
         expr: Box::new(expr),
         data_type: DataType::DoublePrecision,
-        array: false,
         format: None,
     }
 }
@@ -263,7 +262,6 @@ fn complement(operand: Expr) -> Expr {
         kind: CastKind::DoubleColon,
         expr: Box::new(Expr::value(Value::SingleQuotedString("-1".to_owned()))),
         data_type: DataType::SmallInt(None),
-        array: false,
         format: None,
     };
     let (left, right) = (Box::new(Expr::Nested(Box::new(operand))), Box::new(ones));

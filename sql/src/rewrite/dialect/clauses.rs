@@ -32,8 +32,11 @@ pub(super) fn distinct_on(query: &mut Query) -> Result<(), SqlError> {
     for by in order.iter_mut() {
         resolve(&mut by.expr, &select.projection)?;
     }
-    let options = OrderByOptions { asc: None, nulls_first: None };
-    let first = keys.iter().map(|key| OrderByExpr { expr: key.clone(), options, with_fill: None });
+    let first = keys.iter().map(|key| OrderByExpr {
+        expr: key.clone(),
+        options: OrderByOptions::default(),
+        with_fill: None,
+    });
     order.splice(0..0, first);
     Ok(())
 }

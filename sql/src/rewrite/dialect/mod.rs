@@ -90,7 +90,7 @@ fn has_parts_type(name: &ObjectName) -> bool {
 
 fn cast_to(expr: &mut Expr, data_type: DataType) {
     let (kind, inner) = (CastKind::DoubleColon, Box::new(build::take(expr)));
-    *expr = Expr::Cast { kind, expr: inner, data_type, array: false, format: None };
+    *expr = Expr::Cast { kind, expr: inner, data_type, format: None };
 }
 
 /// To DataFusion `x` and `x::text` have one name, unless the cast is in a call; and so have
@@ -108,6 +108,17 @@ impl VisitorMut for Casts {
             name_value(query);
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// Moves the set operation of a scalar subquery into FROM, where planning finds the type of its column.
+fn set_operation_in_from(expr: &mut Expr) {
+    if let Expr::Subquery(query) = expr
+        && matches!(*query.body, SetExpr::SetOperation { .. })
+    {
+        let inner = std::mem::replace(query.as_mut(), build::select(vec![], vec![], None));
+        let from = build::from(build::derived(inner, build::alias(build::quoted("\u{1}set"), [])));
+        **query = build::select(vec![build::wildcard()], from, None);
     }
 }
 
@@ -222,6 +233,7 @@ impl VisitorMut for Expressions {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         in_array(expr);
+        set_operation_in_from(expr);
         separate_field(expr);
         quote_field(expr);
         if let Expr::Exists { subquery, .. } = expr {
@@ -268,7 +280,6 @@ impl VisitorMut for Expressions {
                     kind: CastKind::DoubleColon,
                     expr: value.clone(),
                     data_type: DataType::Interval { fields: None, precision: None },
-                    array: false,
                     format: None,
                 };
             }
@@ -279,7 +290,7 @@ impl VisitorMut for Expressions {
                     BinaryOperator::PGRegexMatch
                 };
                 let mut arguments = vec![pattern.as_ref().clone()];
-                arguments.extend(escape_char.clone().map(Expr::Value));
+                arguments.extend(escape_char.as_deref().cloned());
                 let right = Box::new(build::call("similar_to_escape", arguments));
                 *expr = Expr::BinaryOp { left: text.clone(), op, right };
             }

@@ -57,8 +57,8 @@ fn mark_windows(select: &mut Select, kept: bool) {
 
 fn cast(expr: &mut Expr, data_type: DataType) {
     let inner = Box::new(std::mem::replace(expr, Expr::value(Value::Null)));
-    let (kind, array, format) = (CastKind::DoubleColon, false, None);
-    *expr = Expr::Cast { kind, expr: inner, data_type, array, format };
+    let (kind, format) = (CastKind::DoubleColon, None);
+    *expr = Expr::Cast { kind, expr: inner, data_type, format };
 }
 
 /// A number that becomes a real is read as one: as a numeric it may have too many digits.

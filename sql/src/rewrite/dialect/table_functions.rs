@@ -387,7 +387,7 @@ impl Called {
             let (left, right) = (Box::new(record.clone()), Box::new(Expr::value(name)));
             let member = Expr::Nested(Box::new(Expr::BinaryOp { left, op, right }));
             let (kind, expr) = (CastKind::DoubleColon, Box::new(member));
-            let cast = Expr::Cast { kind, expr, data_type, array: false, format: None };
+            let cast = Expr::Cast { kind, expr, data_type, format: None };
             Some(item(cast, &fold(&column.name)))
         };
         let items = alias.columns.iter().map(field).collect::<Option<Vec<_>>>()?;
@@ -396,7 +396,6 @@ impl Called {
             kind: CastKind::DoubleColon,
             expr: Box::new(self.arguments.first()?.clone()),
             data_type: of_text,
-            array: false,
             format: None,
         };
         let records =

@@ -20,7 +20,7 @@ enum Told {
 fn told(expr: &Expr) -> Told {
     match expr {
         Expr::Nested(inner) => told(inner),
-        Expr::Cast { data_type, array: false, .. } => Told::Type(data_type.clone()),
+        Expr::Cast { data_type, .. } => Told::Type(data_type.clone()),
         Expr::TypedString(typed) => Told::Type(typed.data_type.clone()),
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match told(expr) {
             number @ Told::Number(_) => number,
@@ -43,8 +43,8 @@ fn told(expr: &Expr) -> Told {
 
 fn cast(expr: &mut Expr, data_type: DataType) {
     let inner = Box::new(build::take(expr));
-    let (kind, array, format) = (CastKind::DoubleColon, false, None);
-    *expr = Expr::Cast { kind, expr: inner, data_type, array, format };
+    let (kind, format) = (CastKind::DoubleColon, None);
+    *expr = Expr::Cast { kind, expr: inner, data_type, format };
 }
 
 /// A type without what a cast to it cuts or rounds to: other values of the column are as long as they are.

@@ -133,7 +133,7 @@ fn constant_text(expr: &Expr) -> Option<String> {
             Some(format!("-{}", constant_text(expr)?))
         }
         Expr::Interval(interval) if interval.last_field.is_none() => {
-            let unit = interval.leading_field.as_ref().map(ToString::to_string).unwrap_or_default();
+            let unit = interval.leading_field.as_ref().map_or_default(ToString::to_string);
             Some(format!("{} {unit}", constant_text(&interval.value)?))
         }
         _ => None,

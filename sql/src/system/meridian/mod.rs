@@ -167,15 +167,18 @@ impl TableProvider for ViewTable {
     async fn scan(
         &self,
         _: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = self.columns().await.map_err(external)?;
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         let batches = [vec![batch]];
-        let source =
-            MemorySourceConfig::try_new_exec(&batches, self.schema(), projection.cloned())?;
+        let source = MemorySourceConfig::try_new_exec(
+            &batches,
+            self.schema(),
+            projection.map(<[usize]>::to_vec),
+        )?;
         Ok(source)
     }
 }

@@ -384,7 +384,7 @@ fn references(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     });
     let references = world.foreign_keys().map(|(table, parent, key, _)| {
         let index = world.relation(referred_index(world, parent, key));
-        let unique = (parent, index.map(|index| world.name_of(index)).unwrap_or_default());
+        let unique = (parent, index.map_or_default(|index| world.name_of(index)));
         row(table, &key.name, unique, [rule(key.on_update), rule(key.on_delete)])
     });
     interleaved.chain(references).collect()

@@ -43,7 +43,7 @@ impl Listing {
     pub(super) fn new(
         definition: &'static Definition,
         filters: &[Expr],
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
     ) -> Self {
         let conditions = filters.iter().filter_map(|filter| {
             let (position, operand) = equality(definition, filter)?;
@@ -51,7 +51,11 @@ impl Listing {
             let has_same_type = value.data_type() == *definition.arrow.field(position).data_type();
             has_same_type.then(|| (position, value.clone()))
         });
-        Self { definition, conditions: conditions.collect(), projection: projection.cloned() }
+        Self {
+            definition,
+            conditions: conditions.collect(),
+            projection: projection.map(<[usize]>::to_vec),
+        }
     }
 
     pub(super) async fn plan(self, state: &CatalogState) -> Result<Arc<dyn ExecutionPlan>> {

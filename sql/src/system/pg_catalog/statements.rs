@@ -247,8 +247,7 @@ impl CatalogState {
         };
         let predicate = own
             .and_then(|own| self.index_predicate(own, pretty))
-            .map(|own| format!(" WHERE {own}"))
-            .unwrap_or_default();
+            .map_or_default(|own| format!(" WHERE {own}"));
         Some(format!(
             "CREATE {}INDEX {} ON {name} USING btree ({}){included}{predicate}",
             if unique { "UNIQUE " } else { "" },

@@ -113,9 +113,7 @@ pub(super) fn definition(state: &CatalogState, args: &[Value]) -> Outcome {
         trigger.timing(),
         trigger.events.iter().map(event).collect::<Vec<_>>().join(" OR "),
         trigger.level(),
-        condition(state, table, &trigger, pretty)
-            .map(|it| format!("WHEN ({it}) "))
-            .unwrap_or_default(),
+        condition(state, table, &trigger, pretty).map_or_default(|it| format!("WHEN ({it}) ")),
         action(state, &trigger)
     )
     .into())

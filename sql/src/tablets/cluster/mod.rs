@@ -275,7 +275,7 @@ impl Noting {
     fn came(&mut self, rows: usize, place: Option<Place>) {
         let Some(most) = &mut self.most else { return };
         *most = most.saturating_sub(rows);
-        let rest = place.map(|place| place.rest_of(&self.ranges, self.reverse)).unwrap_or_default();
+        let rest = place.map_or_default(|place| place.rest_of(&self.ranges, self.reverse));
         self.read.add(self.ranges.iter().flat_map(|range| {
             let parts = vec![range.clone()];
             rest.iter().fold(parts, |parts, rest| {
@@ -728,7 +728,7 @@ impl FragmentService {
                 Ok((opened, batches)) => (Ok(opened), Some(batches)),
                 Err(error) => (Err(error), None),
             };
-            let stamp = self.node.upgrade().map(|node| node.stamp()).unwrap_or_default();
+            let stamp = self.node.upgrade().map_or_default(|node| node.stamp());
             let message = encode(&(header, tracker.served(), stamp)).map_err(ServiceError::new)?;
             // This fails only when the gateway is gone.
             if outgoing.send(message).await.is_err() {

@@ -124,7 +124,7 @@ impl Fragment {
             reverse: self.reverse,
             access: self.access,
         };
-        postcard::to_stdvec(&wire).map_err(|e| SqlError::internal(e.to_string()))
+        postcard::to_vec(&wire).map_err(|e| SqlError::internal(e.to_string()))
     }
 
     /// From another node's bytes; `functions` knows those that the expressions call.

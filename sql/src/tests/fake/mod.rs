@@ -327,7 +327,7 @@ impl FakeTablets {
             let (ranges, reverse) = (fragment.ranges.clone(), fragment.reverse);
             let batches = fragment::run_placed(fragment, view, Arc::clone(&self.env))?;
             let less = |cuts: usize| cuts.checked_sub(1);
-            let batches = match self.cuts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+            let batches = match self.cuts.try_update(Ordering::Relaxed, Ordering::Relaxed, less) {
                 Ok(_) => stream::iter(cut_off(batches, ranges, reverse).await).boxed(),
                 Err(_) => batches.map_ok(|(batch, _)| batch).boxed(),
             };
@@ -462,7 +462,7 @@ impl Tablets for FakeTablets {
             (&mut row, std::mem::take(&mut state.plan_lost))
         {
             let gone = DirectoryRow::Gone { tablet: id, into: None };
-            *value = postcard::to_stdvec(&gone).expect("encodes");
+            *value = postcard::to_vec(&gone).expect("encodes");
         }
         state.sync_directory(&row);
         let (at, value) = (state.tick(), row_of(&row).map(|row| row.value));

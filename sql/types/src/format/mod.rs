@@ -1,15 +1,14 @@
 //! The settings of a session that decide how values are read and written as text.
 
 pub(crate) mod dates;
+mod options;
 pub(crate) mod zone;
 
 use std::fmt;
 
-use datafusion::common::Result;
-use datafusion::common::config::ConfigOptions;
-
+pub use self::options::{session_format, set_session_format};
 use self::zone::TimeZone;
-use crate::error::{SqlError, external};
+use crate::error::SqlError;
 
 const ISO_INTERVALS: &str = "iso_8601";
 
@@ -167,12 +166,4 @@ impl fmt::Display for SessionFormat {
         )?;
         if style.has_iso_intervals { write!(f, "\n{ISO_INTERVALS}") } else { Ok(()) }
     }
-}
-
-/// The format of the session for which a function is called.
-///
-/// # Errors
-/// If the options hold no valid format.
-pub fn session_format(options: &ConfigOptions) -> Result<SessionFormat> {
-    SessionFormat::parse(options.execution.time_zone.as_deref().unwrap_or("UTC")).map_err(external)
 }

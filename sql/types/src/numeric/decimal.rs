@@ -224,7 +224,7 @@ impl Decimal {
             return Err(invalid("scale"));
         }
         let mut digits = Vec::with_capacity(groups.len() * 2);
-        for group in groups.chunks_exact(2) {
+        for group in groups.as_chunks::<2>().0 {
             let group = u16::from_be_bytes([group[0], group[1]]);
             if group > 9999 {
                 return Err(invalid("digit"));

@@ -82,7 +82,7 @@ impl PgType {
         if told {
             return field;
         }
-        field.with_metadata([(PG_TYPE_KEY.to_owned(), self.tag())].into())
+        field.with_metadata([(PG_TYPE_KEY.to_owned(), self.tag())])
     }
 
     /// The type of a field of a result: what its metadata says, if that fits its Arrow type (an

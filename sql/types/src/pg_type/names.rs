@@ -200,6 +200,7 @@ impl PgType {
     fn array_from_sql(element: &ArrayElemTypeDef) -> Result<Self, SqlError> {
         match element {
             ArrayElemTypeDef::SquareBracket(element, _)
+            | ArrayElemTypeDef::Qualified(element, _)
             | ArrayElemTypeDef::AngleBracket(element)
             | ArrayElemTypeDef::Parenthesis(element) => {
                 // PostgreSQL has no arrays of arrays: every further [] adds a dimension.

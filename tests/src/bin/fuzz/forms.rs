@@ -41,7 +41,8 @@ const SYNTAX: &[(Kind, &str)] = &[
          $int < $numeric; $bigint >= $float8; $smallint <= $bigint; $numeric = $real; \
          $char = $text; $char = $text::varchar; $date >= $timestamp; $timestamptz > $date; \
          $text LIKE 'a%'; $text ILIKE '%B%'; $text NOT LIKE $text; $text SIMILAR TO '(a|b)%'; \
-         $text LIKE '%'; $text ~ '.*'; $text !~ '^a'; $any IS NULL; $any IS NOT NULL; \
+         $text LIKE '%'; $text LIKE 'a_%' ESCAPE left($text, 1); \
+         $text ~ '.*'; $text !~ '^a'; $any IS NULL; $any IS NOT NULL; \
          $like IS DISTINCT FROM $like; $like IS NOT DISTINCT FROM $like; NOT $boolean; \
          NOT $boolean; $boolean AND $boolean; $boolean AND $boolean; $boolean AND $boolean; \
          $boolean OR $boolean; $boolean OR $boolean; $boolean OR $boolean; $boolean IS TRUE; \

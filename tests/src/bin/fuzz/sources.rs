@@ -13,6 +13,10 @@ const FUNCTIONS: &[(&str, Kind)] = &[
     ("jsonb_array_elements_text(jsonb_build_array($int, $text))", "text"),
 ];
 
+/// Two types, of which the second is their common type.
+const WIDENINGS: &[(Kind, Kind)] =
+    &[("int", "bigint"), ("int", "numeric"), ("int", "float8"), ("numeric", "float8")];
+
 impl Author<'_> {
     /// FROM and WHERE. Their tables are in scope from now on.
     pub fn from(&mut self) -> String {
@@ -72,7 +76,7 @@ impl Author<'_> {
 
     /// A table, a function or a query. If `lateral`, it may name what is in scope.
     fn source(&mut self, lateral: bool) -> String {
-        let sort = if self.names > MOST_NAMES { 0 } else { self.chance.below(17) };
+        let sort = if self.names > MOST_NAMES { 0 } else { self.chance.below(18) };
         if sort < 9 {
             return self.table();
         }
@@ -116,6 +120,13 @@ impl Author<'_> {
             16 => {
                 kinds = vec!["int", "int"];
                 format!("({}) AS {name} (c1, c2)", self.apart(Self::unnested))
+            }
+            17 => {
+                let (narrow, wide) = *self.chance.pick(WIDENINGS);
+                kinds = vec![wide];
+                let mut branches = [narrow, wide].map(|kind| self.apart(|it| it.rows_of(&[kind])));
+                branches.rotate_left(self.chance.below(2));
+                format!("({}) AS {name} (c1)", branches.join(" UNION ALL "))
             }
             _ => format!("({}) AS {name} ({list})", self.apart(|author| author.derived(&kinds))),
         };
@@ -196,7 +207,7 @@ impl Author<'_> {
         self.nested(|author| {
             let value = author.expression("int", 0);
             let from = format!("FROM {} WHERE", author.table());
-            let keys = author.scope.last().map(|source| source.keys.clone()).unwrap_or_default();
+            let keys = author.scope.last().map_or_default(|source| source.keys.clone());
             let condition = author.expression("boolean", depth + 1);
             let order = keys.join(", ");
             match (kind, sort) {

@@ -87,7 +87,7 @@ impl Transaction {
         let next = Arc::new(self.node.begin(Some(self.age()), self.protocol, self.seen()));
         self.active.session.get().inspect(|session| next.belongs_to(session));
         let own = self.state();
-        let locks = own.restorable.as_ref().map(|it| it.locks.clone()).unwrap_or_default();
+        let locks = own.restorable.as_ref().map_or_default(|it| it.locks.clone());
         *next.state() = State {
             after: own.after,
             schema: own.schema.clone(),

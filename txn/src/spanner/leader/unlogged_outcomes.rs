@@ -45,7 +45,7 @@ impl UnloggedOutcomes {
     }
 
     pub(crate) fn take(&self) -> Vec<UnloggedOutcome> {
-        lock(&self.queue).as_mut().map(std::mem::take).unwrap_or_default()
+        lock(&self.queue).as_mut().map_or_default(std::mem::take)
     }
 
     /// Takes the queued outcomes. If there are none, it returns `None` and the logging task must end.

@@ -233,7 +233,7 @@ impl LockTable {
         let both = |Waiting { owner, claim }: &_| {
             (self.holders(*owner, claim), self.older(*owner, age, claim))
         };
-        self.waiting.get(&(age, request)).map(both).unwrap_or_default()
+        self.waiting.get(&(age, request)).map_or_default(both)
     }
 
     /// Grants a waiting request ahead of its turn, unless a holder blocks it.

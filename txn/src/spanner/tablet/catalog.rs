@@ -41,7 +41,7 @@ fn version_row() -> KeyRange {
 
 fn version_in(read: &TabletRead) -> Result<CatalogVersion> {
     let row = read.snapshot.get(&CatalogVersion::key(), read.at)?;
-    Ok(row.map(|row| CatalogVersion(row.ts)).unwrap_or_default())
+    Ok(row.map_or_default(|row| CatalogVersion(row.ts)))
 }
 
 async fn catalog_version(tablet: &Tablet) -> Result<CatalogVersion> {

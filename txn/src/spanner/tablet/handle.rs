@@ -208,7 +208,7 @@ impl Tablet {
 
     /// The granted and requested locks. A follower has none.
     pub(crate) fn locks(&self) -> Vec<Lock> {
-        self.try_leader().map(|leader| leader.locks.all()).unwrap_or_default()
+        self.try_leader().map_or_default(|leader| leader.locks.all())
     }
 
     /// Confirms with a majority that this replica is the leader.

@@ -50,7 +50,7 @@ fn address(node: &Config) -> String {
     let host = match node.get_hosts().first() {
         Some(Host::Tcp(name)) => name.clone(),
         Some(Host::Unix(path)) => path.display().to_string(),
-        None => node.get_hostaddrs().first().map(ToString::to_string).unwrap_or_default(),
+        None => node.get_hostaddrs().first().map_or_default(ToString::to_string),
     };
     format!("{host}:{}", node.get_ports().first().unwrap_or(&5432))
 }

@@ -253,7 +253,7 @@ impl ClusterView for View {
             Some(cluster.region_of(&slots.get(&node.get())?.place).to_owned())
         };
         let running = cluster.running();
-        let known = running.first().map(|(_, node)| node.known_tablets()).unwrap_or_default();
+        let known = running.first().map_or_default(|(_, node)| node.known_tablets());
         let answering: Vec<NodeId> = running.iter().map(|(_, node)| node.id()).collect();
         Ok(tablet_rows(region, &statuses, known, &answering))
     }

@@ -103,7 +103,7 @@ fn constant(expr: &Expr) -> Option<&ScalarValue> {
 impl Relation {
     fn plan(
         &self,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let value = filters.iter().find_map(argument).and_then(constant);
@@ -140,7 +140,7 @@ impl TableProvider for Relation {
     fn scan<'s: 'f, 'a: 'f, 'p: 'f, 'e: 'f, 'f>(
         &'s self,
         _: &'a dyn Session,
-        projection: Option<&'p Vec<usize>>,
+        projection: Option<&'p [usize]>,
         filters: &'e [Expr],
         _: Option<usize>,
     ) -> BoxFuture<'f, Result<Arc<dyn ExecutionPlan>>> {

@@ -127,7 +127,7 @@ impl Reader<'_> {
                 let value = value.value.clone().into_string().ok_or(Unknown)?;
                 constant(Some(&value), PgType::Interval, &self.formats)
             }
-            Expr::Cast { expr, data_type, format: None, array: false, .. } => {
+            Expr::Cast { expr, data_type, format: None, .. } => {
                 self.cast_to(self.expr(expr)?, data_type)
             }
             Expr::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right } => {
@@ -165,12 +165,15 @@ impl Reader<'_> {
                 self.each(left, compare_op, right, "ANY")
             }
             Expr::AllOp { left, compare_op, right } => self.each(left, compare_op, right, "ALL"),
-            Expr::Like { negated, any: false, expr, pattern, escape_char } => {
-                self.like(if *negated { "!~~" } else { "~~" }, expr, pattern, escape_char.as_ref())
-            }
+            Expr::Like { negated, any: false, expr, pattern, escape_char } => self.like(
+                if *negated { "!~~" } else { "~~" },
+                expr,
+                pattern,
+                escape_char.as_deref(),
+            ),
             Expr::ILike { negated, any: false, expr, pattern, escape_char } => {
                 let op = if *negated { "!~~*" } else { "~~*" };
-                self.like(op, expr, pattern, escape_char.as_ref())
+                self.like(op, expr, pattern, escape_char.as_deref())
             }
             Expr::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())
@@ -432,11 +435,11 @@ impl Reader<'_> {
         op: &str,
         expr: &Expr,
         pattern: &Expr,
-        escape: Option<&ast::ValueWithSpan>,
+        escape: Option<&Expr>,
     ) -> Result<Typed, Unknown> {
         let mut pattern = self.expr(pattern)?;
         if let Some(escape) = escape {
-            pattern = self.called("like_escape", vec![pattern, self.value(&escape.value)?])?;
+            pattern = self.called("like_escape", vec![pattern, self.expr(escape)?])?;
         }
         self.operate(op, self.expr(expr)?, pattern)
     }

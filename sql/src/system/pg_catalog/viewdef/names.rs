@@ -187,6 +187,6 @@ pub(super) fn relation(
 }
 
 fn named(world: &CatalogState, oid: u32, columns: Vec<Column>) -> (String, String, Vec<Column>) {
-    let name = world.relation(oid).map(|relation| world.name_of(relation)).unwrap_or_default();
+    let name = world.relation(oid).map_or_default(|relation| world.name_of(relation));
     (world.regclass_name(oid), name, columns)
 }

@@ -292,7 +292,7 @@ impl Reader<'_> {
     ) -> Result<Vec<Part>, Unknown> {
         let one = |by: &OrderByExpr| {
             let mut parts = sorted(&by.expr)?;
-            let descending = by.options.asc == Some(false);
+            let descending = by.options.sort == Some(ast::OrderBySort::Desc);
             if descending {
                 parts.push(text(" DESC"));
             }

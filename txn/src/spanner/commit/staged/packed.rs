@@ -48,7 +48,8 @@ impl Packed {
     pub(crate) fn new(mutations: &[Mutation]) -> Result<Self> {
         let size = mutations.iter().map(Mutation::size).sum();
         check_entry_size(size)?;
-        let plain = postcard::to_extend(mutations, Vec::with_capacity(size)).map_err(malformed)?;
+        let plain = postcard::serialize_with_flavor(mutations, Vec::with_capacity(size))
+            .map_err(malformed)?;
         let compressed = process(size, || compress_prepend_size(&plain));
         Ok(Self([&[COMPRESSED], compressed.as_slice()].concat().into()))
     }

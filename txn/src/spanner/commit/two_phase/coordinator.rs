@@ -224,10 +224,7 @@ impl Coordinator {
     /// Takes the writes that participants sent with their votes instead of logging them. The caller
     /// must log them with the decision.
     pub(crate) fn take_carried(&mut self, txn: TxnId) -> Vec<Carried> {
-        self.voting
-            .get_mut(&txn)
-            .map(|voting| std::mem::take(&mut voting.carried))
-            .unwrap_or_default()
+        self.voting.get_mut(&txn).map_or_default(|voting| std::mem::take(&mut voting.carried))
     }
 
     /// Records that a transaction holds its locks in the coordinator's own tablet, and can no
