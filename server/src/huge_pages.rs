@@ -34,6 +34,7 @@ fn advise(address: usize, most: usize, advice: libc::c_int) {
     if cfg!(debug_assertions) {
         return;
     }
+    allow_for_process();
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     if let Some(pages) = huge_pages_around(&maps, address, most) {
         // SAFETY: neither kind of advice changes the contents or the protection of memory.
@@ -41,6 +42,23 @@ fn advise(address: usize, most: usize, advice: libc::c_int) {
         unsafe {
             libc::madvise(pages.start as *mut libc::c_void, pages.len(), advice);
         }
+    }
+}
+
+/// mimalloc has turned huge pages off for the whole process, because its feature `no_thp` is set. That
+/// would make the kernel ignore all advice. If the user has set mimalloc's option, its choice stays.
+fn allow_for_process() {
+    if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+        set_disabled(false);
+    }
+}
+
+fn set_disabled(is_disabled: bool) {
+    let (flag, unused) = (libc::c_ulong::from(is_disabled), libc::c_ulong::MIN);
+    // SAFETY: this operation takes no pointer, and changes only the size of future pages.
+    #[expect(unsafe_code, reason = "one call of the C library")]
+    unsafe {
+        libc::prctl(libc::PR_SET_THP_DISABLE, flag, unused, unused, unused);
     }
 }
 
@@ -59,6 +77,19 @@ fn huge_pages_around(maps: &str, address: usize, most: usize) -> Option<Range<us
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn huge_pages_are_allowed_again_after_the_allocator_has_disabled_them() {
+        let state = || {
+            let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
+            status.lines().find(|line| line.starts_with("THP_enabled")).map(str::to_owned)
+        };
+        set_disabled(false);
+        let allowed = state();
+        set_disabled(true);
+        allow_for_process();
+        assert_eq!(state(), allowed);
+    }
 
     #[test]
     fn only_whole_pages_of_the_mapping_are_chosen() {
