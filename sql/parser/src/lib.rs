@@ -4,6 +4,7 @@
 pub mod build;
 pub mod column_name;
 pub mod conflict_target;
+mod continuation;
 mod error_position;
 pub mod grammar;
 pub mod identifier;

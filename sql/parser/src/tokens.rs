@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::parser::ParserError;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::{SqlError, SqlState};
 
+use crate::continuation;
 use crate::grammar::{Grammar, is_printable};
 use crate::limits::{self, MAX_RECURSION};
 
@@ -13,7 +14,8 @@ pub const MAX_TEXT: usize = 64 << 20;
 /// Splits a text into tokens.
 ///
 /// # Errors
-/// `54000` for a text that is too long, `42601` for an invalid token.
+/// `54000` for a text that is too long, `42601` for an invalid token, `0A000` for an escape in a
+/// continued string.
 pub fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     if sql.len() > MAX_TEXT {
         let message = format!("statement is longer than {} MiB", MAX_TEXT >> 20);
@@ -23,6 +25,7 @@ pub fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     let mut tokens = Tokenizer::new(&Grammar::default(), sql)
         .tokenize_with_location()
         .map_err(|e| syntax_error(sql, 0, &ParserError::TokenizerError(e.to_string())))?;
+    continuation::join(&mut tokens)?;
     tokens.iter_mut().for_each(|token| make_printable(&mut token.token));
     Ok(tokens)
 }
