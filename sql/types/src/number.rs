@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use bigdecimal::num_traits;
 use bytes::{BufMut, BytesMut};
 
 use crate::error::{SqlError, SqlState};
@@ -101,7 +102,7 @@ pub(crate) fn parse_float8(text: &str) -> Result<f64, SqlError> {
     let trimmed = trim(text);
     let value: f64 = trimmed.parse().map_err(|_| invalid_syntax(name, text))?;
     check_float(value.is_infinite(), value == 0.0, trimmed, name)?;
-    Ok(value)
+    Ok(plain_nan(value))
 }
 
 /// Parses a `real`.
@@ -110,7 +111,13 @@ pub(crate) fn parse_float4(text: &str) -> Result<f32, SqlError> {
     let trimmed = trim(text);
     let value: f32 = trimmed.parse().map_err(|_| invalid_syntax(name, text))?;
     check_float(value.is_infinite(), value == 0.0, trimmed, name)?;
-    Ok(value)
+    Ok(plain_nan(value))
+}
+
+/// Drops the sign and payload of a NaN, by which Arrow would order it before all numbers or tell it
+/// from another NaN.
+pub(crate) fn plain_nan<F: num_traits::Float>(value: F) -> F {
+    if value.is_nan() { F::nan() } else { value }
 }
 
 /// A number that becomes infinite, or zero although it has a digit that isn't, is out of range.

@@ -185,6 +185,13 @@ fn malformed_binary_is_an_error() {
     }
 }
 
+#[test]
+fn a_binary_nan_loses_its_sign_and_payload() {
+    // Scalars are equal if their bits are.
+    assert_eq!(binary::decode(PgType::Float8, &[0xff; 8]).expect("a NaN"), f64::NAN.into());
+    assert_eq!(binary::decode(PgType::Float4, &[0xff; 4]).expect("a NaN"), f32::NAN.into());
+}
+
 /// An interval whose fields are often at their limits.
 pub(crate) fn interval() -> impl Strategy<Value = IntervalMonthDayNano> {
     const LIMIT: i64 = i64::MAX / 1000;

@@ -13,6 +13,7 @@ use crate::calendar::{
 };
 use crate::cell::Cell;
 use crate::error::{SqlError, SqlState};
+use crate::number::plain_nan;
 use crate::numeric::decimal::{Decimal, write_binary128};
 use crate::pg_type::{BaseType, PgType};
 use crate::{interval, json};
@@ -272,8 +273,12 @@ impl<'a> Reader<'a> {
             PgType::Int2 => ScalarValue::Int16(Some(i16::from_be_bytes(self.array()?))),
             PgType::Int4 => ScalarValue::Int32(Some(self.i32()?)),
             PgType::Int8 => ScalarValue::Int64(Some(self.i64()?)),
-            PgType::Float4 => ScalarValue::Float32(Some(f32::from_be_bytes(self.array()?))),
-            PgType::Float8 => ScalarValue::Float64(Some(f64::from_be_bytes(self.array()?))),
+            PgType::Float4 => {
+                ScalarValue::Float32(Some(plain_nan(f32::from_be_bytes(self.array()?))))
+            }
+            PgType::Float8 => {
+                ScalarValue::Float64(Some(plain_nan(f64::from_be_bytes(self.array()?))))
+            }
             PgType::Numeric { precision, scale } => {
                 let value = Decimal::read_binary(self.rest())?.to_scaled(precision, scale)?;
                 ScalarValue::Decimal128(Some(value), precision, scale)
