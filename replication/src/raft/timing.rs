@@ -22,9 +22,8 @@ const LOG_KEEP: u64 = 50_000;
 
 /// The timeouts of all groups of a cluster.
 ///
-/// openraft uses three quarters of the heartbeat interval as the deadline of an append. The
-/// interval must therefore exceed 4/3 of the longest round trip, or a group that depends on those
-/// two nodes makes no progress. The election timeout is three to six heartbeat intervals.
+/// The heartbeat interval exceeds the longest round trip, because all other timeouts are multiples of
+/// it. The election timeout is three to six heartbeat intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval between a node's heartbeats.
