@@ -8,9 +8,9 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_types::SqlError;
 
 use crate::grammar::{
-    Grammar, bare_trim, bracket_arrays, cast_frame_offsets, column_definitions, conflict_target,
-    frame_exclusion, like_clause, lock_clause, overriding, plain_names, plain_quantified_operators,
-    plain_table, split_signs, substring_similar,
+    Grammar, bare_trim, cast_frame_offsets, column_definitions, conflict_target, frame_exclusion,
+    like_clause, lock_clause, overriding, plain_names, plain_quantified_operators, plain_table,
+    split_signs, substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
 use crate::refused;
@@ -148,7 +148,6 @@ fn parse_piece(
     let (mut read, as_of) = control::without_time(tokens);
     plain_table(&mut read);
     plain_names(&mut read);
-    bracket_arrays(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
     cast_frame_offsets(&mut read);

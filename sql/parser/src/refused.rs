@@ -25,7 +25,6 @@ fn of_table(create: &CreateTable) -> Option<&'static str> {
     let constraints = create.constraints.iter().filter_map(of_constraint);
     columns
         .chain(constraints)
-        .chain(create.multiset.map(|is_multiset| if is_multiset { "MULTISET" } else { "SET" }))
         .chain((create.with_connection.is_some() || create.with_data.is_some()).then_some("WITH"))
         .next()
 }

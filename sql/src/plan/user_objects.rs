@@ -26,7 +26,11 @@ pub(crate) fn type_named(
     path: &[String],
     data_type: &DataType,
 ) -> Result<PgType, SqlError> {
-    if let DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type {
+    if let DataType::Array(
+        ast::ArrayElemTypeDef::SquareBracket(element, _)
+        | ast::ArrayElemTypeDef::Qualified(element, _),
+    ) = data_type
+    {
         if user_type(catalog, path, element).is_some() {
             return Err(SqlError::unsupported(
                 "an array of an enum type or domain is not supported",
@@ -80,9 +84,10 @@ impl Scope {
             {
                 return Ok((PgType::Text, Some(DeclaredType::Cursor)));
             }
-            DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _))
-                if self.row_type(element).is_some() =>
-            {
+            DataType::Array(
+                ast::ArrayElemTypeDef::SquareBracket(element, _)
+                | ast::ArrayElemTypeDef::Qualified(element, _),
+            ) if self.row_type(element).is_some() => {
                 return Err(SqlError::unsupported("an array of a row type is not supported"));
             }
             _ => {}

@@ -31,7 +31,7 @@ use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
-use meridian_sql_types::{PgType, SqlError};
+use meridian_sql_types::SqlError;
 
 use self::operands::{
     begins_query, continued_subquery, in_list, padded_string, precise_interval, subscripted_name,
@@ -120,42 +120,6 @@ pub(crate) fn plain_table(tokens: &mut Vec<TokenWithSpan>) {
             before = Some(token);
         }
         at += 1;
-    }
-}
-
-/// In a definition, has the type `text ARRAY` say `text[]`.
-pub(crate) fn bracket_arrays(tokens: &mut Vec<TokenWithSpan>) {
-    let solid: Vec<_> =
-        (0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))).collect();
-    if !solid
-        .first()
-        .is_some_and(|at| ["create", "alter"].iter().any(|it| overriding::is(&tokens[*at], it)))
-    {
-        return;
-    }
-    for (place, &at) in solid.iter().enumerate().skip(1).rev() {
-        let next = solid.get(place + 1).map(|at| &tokens[*at].token);
-        if !overriding::is(&tokens[at], "array")
-            || matches!(next, Some(Token::LBracket | Token::LParen))
-        {
-            continue;
-        }
-        let ends_type = match &tokens[solid[place - 1]].token {
-            Token::Word(word) => {
-                matches!(
-                    word.keyword,
-                    Keyword::NoKeyword | Keyword::VARYING | Keyword::PRECISION | Keyword::ZONE
-                ) || PgType::from_text(&word.value).is_ok()
-            }
-            other => *other == Token::RParen,
-        };
-        if ends_type {
-            let span = tokens[at].span;
-            drop(tokens.splice(
-                at..=at,
-                [Token::LBracket, Token::RBracket].map(|it| TokenWithSpan::new(it, span)),
-            ));
-        }
     }
 }
 
@@ -364,6 +328,11 @@ fn identity(parser: &mut Parser) -> Result<Option<ColumnOption>, ParserError> {
 
 /// What follows CREATE.
 fn create(parser: &mut Parser) -> Result<Statement, ParserError> {
+    // sqlparser takes these words of other dialects before any object, and ignores them.
+    if parser.peek_one_of_keywords(&[Keyword::SET, Keyword::MULTISET, Keyword::VOLATILE]).is_some()
+    {
+        return parser.expected_ref("an object type after CREATE", parser.peek_token_ref());
+    }
     // Every table is logged.
     let _ = parser.parse_keyword(Keyword::UNLOGGED);
     if parser.peek_keyword(Keyword::SEQUENCE) {

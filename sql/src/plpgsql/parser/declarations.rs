@@ -73,9 +73,10 @@ impl Reader<'_> {
         }
         let (plain, precision) = without_precision(&data_type);
         let element = match &plain {
-            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                PgType::from_sql(element).ok().filter(|it| *it != it.without_modifier())
-            }
+            ast::DataType::Array(
+                ast::ArrayElemTypeDef::SquareBracket(element, _)
+                | ast::ArrayElemTypeDef::Qualified(element, _),
+            ) => PgType::from_sql(element).ok().filter(|it| *it != it.without_modifier()),
             _ => None,
         };
         let declared =

@@ -235,7 +235,10 @@ const OBJECT_NAMES: [(&str, &str, &str); 5] = [
 
 fn cast(expr: &mut Expr) {
     let Expr::Cast { expr: inner, data_type, .. } = expr else { return };
-    if let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = data_type
+    if let ast::DataType::Array(
+        ast::ArrayElemTypeDef::SquareBracket(element, _)
+        | ast::ArrayElemTypeDef::Qualified(element, _),
+    ) = data_type
         && let Some(mut items) = build::list_literal(inner).filter(|it| !it.is_empty())
         && PgType::from_sql(element)
             .is_ok_and(|it| OBJECT_NAMES.iter().any(|(kind, ..)| *kind == it.typname()))

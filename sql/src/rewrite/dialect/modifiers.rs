@@ -17,7 +17,9 @@ const MAX_BITS: u32 = 4_096;
 /// The type of an array's elements, or the type itself if it is no array.
 fn element_type(data_type: &mut DataType) -> &mut DataType {
     match data_type {
-        DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) => element_type(inner),
+        DataType::Array(
+            ArrayElemTypeDef::SquareBracket(inner, _) | ArrayElemTypeDef::Qualified(inner, _),
+        ) => element_type(inner),
         other => other,
     }
 }

@@ -104,11 +104,19 @@ impl PgType {
     /// As [`Self::from_sql`], and `0A000` for the catalogs' types and for arrays whose elements have a modifier.
     pub fn column_from_sql(data_type: &DataType) -> Result<Self, SqlError> {
         let pg_type = Self::from_sql(data_type)?;
-        if let (Self::Array(plain), DataType::Array(ArrayElemTypeDef::SquareBracket(element, _))) =
-            (pg_type, data_type)
+        if let (
+            Self::Array(plain),
+            DataType::Array(
+                ArrayElemTypeDef::SquareBracket(element, _)
+                | ArrayElemTypeDef::Qualified(element, _),
+            ),
+        ) = (pg_type, data_type)
         {
             let mut element = element;
-            while let DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) = &**element {
+            while let DataType::Array(
+                ArrayElemTypeDef::SquareBracket(inner, _) | ArrayElemTypeDef::Qualified(inner, _),
+            ) = &**element
+            {
                 element = inner;
             }
             let element = Self::from_sql(element)?;
