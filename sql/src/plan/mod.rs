@@ -21,7 +21,7 @@ pub(crate) mod cache;
 pub(crate) mod calls;
 
 mod computed_indexes;
-mod cte;
+pub(crate) mod cte;
 mod decorrelate;
 pub(crate) mod domains;
 mod frozen;

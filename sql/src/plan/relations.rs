@@ -14,6 +14,7 @@ use datafusion::sql::sqlparser::ast::TableFactor;
 use meridian_sql_types::session_format;
 
 use super::analyze::coerce;
+use super::cte::recursive::{self, RECURSIVE_TERM};
 use super::limits::check_shape;
 use super::normalize::{functional_dependencies, normalize};
 
@@ -46,7 +47,9 @@ impl RelationPlanner for Relations {
         };
         HANDED_BACK.set(true);
         let mut plan = context.plan(relation)?;
-        if has_mixed_branches(&plan) {
+        if alias.as_ref().is_some_and(|alias| alias.name.value == RECURSIVE_TERM) {
+            plan = recursive::without_types(plan)?;
+        } else if has_mixed_branches(&plan) {
             plan = with_common_types(plan, context.context_provider().options())?;
         }
         let plan = functional_dependencies::without_unnested_keys(plan)?;

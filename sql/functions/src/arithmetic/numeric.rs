@@ -124,6 +124,19 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
 }
 
+/// The arithmetic operator that a function computes, if it is one of these.
+#[must_use]
+pub fn operator_of(function: &ScalarUDF) -> Option<Operator> {
+    match Operation::of_function(function)? {
+        Operation::Add => Some(Operator::Plus),
+        Operation::Subtract => Some(Operator::Minus),
+        Operation::Multiply => Some(Operator::Multiply),
+        Operation::Divide => Some(Operator::Divide),
+        Operation::Remainder => Some(Operator::Modulo),
+        Operation::Mean | Operation::Own => None,
+    }
+}
+
 /// A call of an operation's function.
 #[must_use]
 pub fn call(operation: Operation, arguments: Vec<Expr>) -> Expr {

@@ -47,6 +47,9 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
             return cast::itself(expr, target);
         }
         Expr::Case(case) => {
+            let results = case.when_then_expr.iter_mut().map(|(_, then)| then);
+            let parts = case.else_expr.iter_mut().chain(results).map(AsMut::as_mut);
+            align_for_planning(parts.collect(), schema);
             let results = case.when_then_expr.iter().map(|(_, then)| then);
             shared_type(case.else_expr.iter().chain(results).filter_map(|it| own(it)))
         }
@@ -61,6 +64,7 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
                     *part = operators::cast(std::mem::take(part), target);
                 }
             }
+            align_for_planning(call.args.iter_mut().collect(), schema);
             let shared = shared_type(call.args.iter().filter_map(own));
             match call.name() {
                 "make_array" => shared.map(|own| PgType::Array(own.base())),
@@ -103,6 +107,23 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
         && result.base() != BaseType::Oid
         && expr.get_type(schema).is_ok_and(|own| own == result.arrow_type_like(&own));
     if is_named_id { cast::itself(expr, result) } else { cast::told(expr, result) }
+}
+
+/// Casts the parts of an expression for which DataFusion would find another common type than PostgreSQL.
+/// It prefers a text to a number, and a `numeric` to a float. Operators are chosen by that type.
+fn align_for_planning(parts: Vec<&mut Expr>, schema: &DFSchema) {
+    let types: Vec<_> = parts.iter().map(|part| known(part, schema).map(|(own, _)| own)).collect();
+    // Analysis reports types that do not match.
+    let Ok(Some(target)) = common_type("", types.iter().flatten().copied()) else { return };
+    let is_float = matches!(target, PgType::Float4 | PgType::Float8);
+    let reads_literals = target.is_number() || matches!(category(target), Some('B' | 'D' | 'T'));
+    for (part, own) in parts.into_iter().zip(types) {
+        if own.is_some_and(|own| is_float && numeric::is_numeric(own))
+            || reads_literals && unknown_text(part).is_some()
+        {
+            *part = operators::cast(std::mem::take(part), target);
+        }
+    }
 }
 
 /// The column that USING makes of two, which has their common type. In an inner join it is the one
@@ -473,6 +494,9 @@ fn branches(
         let types: Vec<_> = types.collect();
         let Some(target) = common(what, &types)? else { continue };
         let quoted = branches.iter().any(|branch| unknown_text(&own(branch)).is_some());
+        // A literal may be longer than the other values.
+        let target =
+            if quoted || open.contains(&true) { target.without_modifier() } else { target };
         let free = need_own_scale(target, &types, quoted);
         let branches = branches.iter_mut().zip(&mut changed);
         for (((branch, changed), own_type), open) in branches.zip(&types).zip(open) {
@@ -483,7 +507,7 @@ fn branches(
             let own = own_type.as_ref().map(|(own, _)| *own);
             let is_null =
                 own.is_none() && expr.get_type(input.schema()).is_ok_and(|it| it.is_null());
-            if open && !target.is_string() {
+            if open && !target.is_string() || target.is_oid() && unknown_text(&expr).is_some() {
                 expr = cast::to(expr, target, input.schema(), formats)?;
                 converted = true;
             } else if is_null && !target.is_string() && needs_type(what, target) {

@@ -184,6 +184,10 @@ fn coerce_expr(
             }
             cast::coerce(*inner, (target, field), schema, (constants, format))
         }
+        Expr::ScalarFunction(call) if let Some(binary) = operators::on_floats(&call, schema) => {
+            let settled = operators::settled(binary, schema, (constants, format))?;
+            Ok(Transformed::yes(settled.data))
+        }
         Expr::ScalarFunction(call) => {
             let call = functions::coerce_arguments(call, schema, constants)?;
             common_type::call(call, schema, (constants, format))

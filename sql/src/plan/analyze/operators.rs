@@ -7,6 +7,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, Operator, binary_expr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use meridian_sql_functions::arithmetic::float;
@@ -87,6 +88,15 @@ pub(super) fn own_scale(
         _ => return None,
     };
     Some(numeric::call(operation, vec![left.clone(), right.clone()]))
+}
+
+/// Takes back the choice of [`own_scale`] if analysis has since made an operand a float.
+pub(super) fn on_floats(call: &ScalarFunction, schema: &DFSchema) -> Option<BinaryExpr> {
+    let op = numeric::operator_of(&call.func)?;
+    let [left, right] = call.args.as_slice() else { return None };
+    let is_float = |operand: &Expr| operand.get_type(schema).is_ok_and(|own| own.is_floating());
+    (is_float(left) || is_float(right))
+        .then(|| BinaryExpr::new(Box::new(left.clone()), op, Box::new(right.clone())))
 }
 
 /// An operator whose operands are settled. For arithmetic:

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
-use datafusion::common::{Column, DataFusionError, Result};
+use datafusion::common::{Column, DataFusionError, Result, ScalarValue};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::{
     Expr, ExprSchemable, JoinType, LogicalPlan, Projection, RecursiveQuery, TableScan, TableSource,
+    lit,
 };
 use meridian_sql_functions::arithmetic::numeric::{self, Operation};
 use meridian_sql_types::error::external;
@@ -103,19 +104,45 @@ fn reads_directly(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// Checks a fresh recursive query, and removes the casts by which DataFusion forces its recursive
-/// term into the types of the other one. They would round silently.
+/// The alias under which `dialect` moves a recursive term into FROM.
+pub(crate) const RECURSIVE_TERM: &str = "\u{1}recursive term";
+
+/// Puts a projection of NULLs over a recursive term, which [`prepared`] removes.
+///
+/// DataFusion compares the Arrow types of the two terms. It would refuse many pairs that PostgreSQL
+/// accepts, such as `numeric`s of different scales, and cast others. [`typed`] applies PostgreSQL's rule.
+pub(crate) fn without_types(term: LogicalPlan) -> Result<LogicalPlan> {
+    let null = |it: Column| lit(ScalarValue::Null).alias_qualified(it.relation, it.name);
+    let nulls = term.schema().columns().into_iter().map(null).collect();
+    Projection::try_new(nulls, Arc::new(term)).map(LogicalPlan::Projection)
+}
+
+/// The term that was given to [`without_types`], unless it has been restored already.
+fn with_types(mut plan: &LogicalPlan) -> Option<&Arc<LogicalPlan>> {
+    let is_null = |it: &Expr| it.clone().unalias().as_literal() == Some(&ScalarValue::Null);
+    let mut is_inside = false;
+    loop {
+        plan = match plan {
+            LogicalPlan::Projection(nulls) if is_inside && nulls.expr.iter().all(is_null) => {
+                return Some(&nulls.input);
+            }
+            LogicalPlan::Projection(projection) => &projection.input,
+            LogicalPlan::SubqueryAlias(named) if named.alias.table() == RECURSIVE_TERM => {
+                is_inside = true;
+                &named.input
+            }
+            _ => return None,
+        };
+    }
+}
+
+/// Restores the recursive term of a fresh recursive query, and checks it.
 pub(crate) fn prepared(mut query: RecursiveQuery) -> Result<RecursiveQuery> {
+    // A statement that is rewritten twice has two projections of NULLs.
+    while let Some(term) = with_types(&query.recursive_term) {
+        query.recursive_term = Arc::clone(term);
+    }
     check(&query.name, &query.recursive_term)?;
-    let LogicalPlan::Projection(term) = query.recursive_term.as_ref() else { return Ok(query) };
-    // A cast that the statement has written is inside a call; see `dialect`.
-    let uncast = |(expr, column): (&Expr, Column)| match expr.clone().unalias() {
-        Expr::Cast(cast) => cast.expr.alias_qualified(column.relation, column.name),
-        _ => expr.clone(),
-    };
-    let columns = term.expr.iter().zip(term.schema.columns()).map(uncast).collect();
-    let term = Projection::try_new(columns, Arc::clone(&term.input))?;
-    query.recursive_term = Arc::new(LogicalPlan::Projection(term));
     Ok(query)
 }
 

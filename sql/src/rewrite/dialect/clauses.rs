@@ -7,12 +7,13 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Cte, DataType, Distinct, Expr, GroupByExpr, ObjectName, OrderByExpr,
     OrderByKind, OrderByOptions, Query, Select, SelectItem, SetExpr, SetOperator, Value,
 };
-use meridian_sql_parser::build::{self, typed};
+use meridian_sql_parser::build;
 use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::visit_relations;
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::{cast_to, order};
+use super::{SET_OPERATION, cast_to, is_set_operation, move_into_from, order};
+use crate::plan::cte::recursive::RECURSIVE_TERM;
 use crate::rewrite::output_names;
 
 /// Resolves the positions in DISTINCT ON, and puts its expressions in front of ORDER BY. DataFusion
@@ -86,11 +87,11 @@ fn resolve(expr: &mut Expr, items: &[SelectItem]) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Checks a query of WITH RECURSIVE, and hides the casts in the select list of its recursive term,
-/// so that `recursive` can tell them from those that DataFusion adds.
+/// Checks a query of WITH RECURSIVE, and moves its terms into FROM where planning has to correct their
+/// types.
 pub(super) fn recursive(table: &mut Cte) -> Result<(), SqlError> {
     let Query { with, body, order_by, limit_clause, fetch, .. } = table.query.as_mut();
-    let SetExpr::SetOperation { op: SetOperator::Union, right, .. } = body.as_mut() else {
+    let SetExpr::SetOperation { op: SetOperator::Union, left, right, .. } = body.as_mut() else {
         return Ok(());
     };
     let name = fold(&table.alias.name);
@@ -117,29 +118,11 @@ pub(super) fn recursive(table: &mut Cte) -> Result<(), SqlError> {
         let message = "ORDER BY, LIMIT and OFFSET in a recursive query are not implemented";
         return Err(SqlError::unsupported(message));
     }
-    let mut term = right.as_mut();
-    while let SetExpr::Query(query) = term {
-        term = query.body.as_mut();
+    if is_set_operation(left) {
+        move_into_from(left, SET_OPERATION);
     }
-    if let SetExpr::Select(select) = term {
-        for item in &mut select.projection {
-            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
-                && is_cast(expr)
-            {
-                typed(expr);
-            }
-        }
-    }
+    move_into_from(right, RECURSIVE_TERM);
     Ok(())
-}
-
-/// Whether an expression is planned as a cast.
-fn is_cast(expr: &Expr) -> bool {
-    match expr {
-        Expr::Nested(inner) | Expr::UnaryOp { expr: inner, .. } => is_cast(inner),
-        Expr::Value(value) => matches!(value.value, Value::Number(..)),
-        other => matches!(other, Expr::Cast { .. } | Expr::TypedString(_) | Expr::Interval(_)),
-    }
 }
 
 /// Moves each query of WITH RECURSIVE behind those that it reads. DataFusion knows only the earlier

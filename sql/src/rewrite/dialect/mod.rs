@@ -111,15 +111,25 @@ impl VisitorMut for Casts {
     }
 }
 
-/// Moves the set operation of a scalar subquery into FROM, where planning finds the type of its column.
-fn set_operation_in_from(expr: &mut Expr) {
-    if let Expr::Subquery(query) = expr
-        && matches!(*query.body, SetExpr::SetOperation { .. })
-    {
-        let inner = std::mem::replace(query.as_mut(), build::select(vec![], vec![], None));
-        let from = build::from(build::derived(inner, build::alias(build::quoted("\u{1}set"), [])));
-        **query = build::select(vec![build::wildcard()], from, None);
+fn is_set_operation(body: &SetExpr) -> bool {
+    match body {
+        SetExpr::Query(inner) => is_set_operation(&inner.body),
+        body => matches!(body, SetExpr::SetOperation { .. }),
     }
+}
+
+/// The alias of a set operation that was moved into FROM, where planning finds the types of its columns.
+const SET_OPERATION: &str = "\u{1}set";
+
+fn move_into_from(body: &mut SetExpr, alias: &str) {
+    let mut inner = build::select(vec![], vec![], None);
+    std::mem::swap(inner.body.as_mut(), body);
+    *body = *select_all(inner, alias).body;
+}
+
+fn select_all(query: Query, alias: &str) -> Query {
+    let alias = build::alias(build::quoted(alias), []);
+    build::select(vec![build::wildcard()], build::from(build::derived(query, alias)), None)
 }
 
 /// Groups are referred to by their names.
@@ -233,7 +243,11 @@ impl VisitorMut for Expressions {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         in_array(expr);
-        set_operation_in_from(expr);
+        if let Expr::Subquery(query) = expr
+            && is_set_operation(&query.body)
+        {
+            **query = select_all(Query::clone(query), SET_OPERATION);
+        }
         separate_field(expr);
         quote_field(expr);
         if let Expr::Exists { subquery, .. } = expr {

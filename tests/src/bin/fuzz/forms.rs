@@ -17,7 +17,8 @@ const SYNTAX: &[(Kind, &str)] = &[
     (
         "int",
         "$int + $int; $int - $int; $int * $int; $int / $int; $int % $int; - $int; \
-         position($text in $text); ($ints)[$int]; $numeric::int",
+         position($text in $text); ($ints)[$int]; $numeric::int; \
+         CASE WHEN $boolean THEN $int ELSE '2' END; coalesce('7', $int)",
     ),
     (
         "numeric",
@@ -25,14 +26,18 @@ const SYNTAX: &[(Kind, &str)] = &[
          extract(epoch from $interval); extract(hour from $timestamp); extract(dow from $date); \
          extract(week from $timestamptz); extract(second from $time); extract(day from $interval)",
     ),
-    ("float8", "$float8 * $numeric; $float8 - $int; date_part('doy', $timestamp)"),
+    (
+        "float8",
+        "$float8 * $numeric; $float8 - $int; date_part('doy', $timestamp); coalesce($numeric, $float8); \
+         CASE WHEN $boolean THEN $float8 ELSE $numeric END; greatest($int, $float8, $numeric)",
+    ),
     (
         "text",
         "$text || $text; $text || $int; substring($text from $int for $int); trim($text); \
          trim(leading $text from $text); overlay($text placing $text from $int); \
          repeat($text, 2); repeat($text, -1); $text::varchar(2); ($texts)[$int]; $any::text; \
          to_char($timestamp, 'YYYY-MM-DD HH24:MI'); to_char($numeric, 'FM990.00'); to_char($real, '99990.000'); \
-         \
+         'a'\n'b'; \
          encode($bytea, 'hex'); format('%s %L', $any, $text); $jsonb ->> 'a'",
     ),
     (

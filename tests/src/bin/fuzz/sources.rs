@@ -146,7 +146,9 @@ impl Author<'_> {
     fn recursive(&mut self, name: &str, kind: Kind) {
         let cast = crate::types::named(kind).name;
         let from = self.table();
-        let start = format!("SELECT 0, ({})::{cast} FROM {from}", self.expression(kind, 1));
+        // Without casts, the types of the two terms can differ in width, scale or length.
+        let cast = if self.chance.one_in(2) { format!("::{cast}") } else { String::new() };
+        let start = format!("SELECT 0, ({}){cast} FROM {from}", self.expression(kind, 1));
         let columns = vec![(format!("{name}.c1"), "int"), (format!("{name}.c2"), kind)];
         self.scope = vec![Source { columns, keys: Vec::new() }];
         let joined = match self.chance.one_in(2) {
@@ -155,7 +157,7 @@ impl Author<'_> {
         };
         let (next, all) = (self.expression(kind, 1), self.chance.pick(&["", " ALL"]));
         self.common.push(format!(
-            "{name} (c1, c2) AS ({start} UNION{all} SELECT {name}.c1 + 1, ({next})::{cast} \
+            "{name} (c1, c2) AS ({start} UNION{all} SELECT {name}.c1 + 1, ({next}){cast} \
              FROM {name}{joined} WHERE {name}.c1 < 3)"
         ));
     }
