@@ -31,7 +31,8 @@ pub fn functions() -> Vec<Arc<AggregateUDF>> {
 /// Whether the planner has to remove duplicates for an aggregate.
 #[must_use]
 pub fn ignores_distinct(function: &AggregateUDF) -> bool {
-    function.inner().is::<statistics::Statistic>() || function.name() == "bit_xor"
+    function.inner().is::<statistics::Statistic>()
+        || matches!(function.name(), "bit_xor" | "regr_count")
 }
 
 /// Converts the arguments of a new aggregate call to the types that it takes.
