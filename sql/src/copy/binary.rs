@@ -1,8 +1,8 @@
 //! The binary format of COPY: a signature, rows of length-prefixed fields, and a trailer.
 
 use bytes::{BufMut, BytesMut};
-use datafusion::arrow::array::{Array, RecordBatch};
-use meridian_sql_types::{ColumnDescription, SqlError, SqlState, binary};
+use datafusion::arrow::array::RecordBatch;
+use meridian_sql_types::{ColumnDescription, SqlError, SqlState, binary, cell};
 
 use super::reader::{MAX_ROW, malformed};
 use super::{Field, Record};
@@ -182,7 +182,7 @@ pub(super) fn write_row(
     for (array, column) in batch.columns().iter().zip(columns) {
         let at = out.len();
         out.put_i32(-1);
-        if !array.is_null(row) {
+        if !cell::is_null(array, row) {
             binary::encode(array, row, column.pg_type, out)?;
             let length = i32::try_from(out.len() - at - 4).map_err(too_much)?;
             out[at..at + 4].copy_from_slice(&length.to_be_bytes());

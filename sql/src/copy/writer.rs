@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, BytesMut};
-use datafusion::arrow::array::{Array, RecordBatch};
-use meridian_sql_types::{ColumnDescription, SessionFormat, SqlError, text};
+use datafusion::arrow::array::RecordBatch;
+use meridian_sql_types::{ColumnDescription, SessionFormat, SqlError, cell, text};
 
 use super::options::{Format, Header, Options};
 use super::{binary, chosen};
@@ -81,7 +81,7 @@ impl CopyWriter {
         for (place, column) in columns.iter().enumerate() {
             self.separate(place, out);
             let array = batch.column(place);
-            if array.is_null(row) {
+            if cell::is_null(array, row) {
                 out.put_slice(self.options.null.as_bytes());
                 continue;
             }

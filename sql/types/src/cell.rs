@@ -57,6 +57,12 @@ pub enum Cell<'a> {
     Struct(&'a StructArray, usize),
 }
 
+/// Whether a row of an array is NULL. Arrow's own test is false for the array of an untyped NULL.
+#[must_use]
+pub fn is_null(array: &dyn Array, row: usize) -> bool {
+    array.is_null(row) || array.data_type().is_null()
+}
+
 fn overflow() -> SqlError {
     SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, "date/time value out of range")
 }

@@ -81,6 +81,7 @@ async fn rows_are_copied_in_and_out() {
     assert_eq!(copy_out(&client, sql).await, text);
     let sql = "COPY (SELECT a, b FROM copied WHERE a < 0 ORDER BY a) TO STDOUT CSV HEADER";
     assert_eq!(copy_out(&client, sql).await, "a,b\n-3,\"\"\n-2,\n-1,\"x, \"\"y\"\"\"\n");
+    assert_eq!(copy_out(&client, "COPY (SELECT NULL, 1) TO STDOUT").await, "\\N\t1\n");
     assert_eq!(copy_out(&client, "COPY copied (b) TO STDOUT").await.lines().count(), 2_503);
 
     // What fails has copied nothing, and the session goes on.

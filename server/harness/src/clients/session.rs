@@ -7,8 +7,8 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use meridian_lab::benchmarks::{RetryCause, Terminal, Waits};
 use meridian_lab::{Client, ClientError, Reply};
-use meridian_sql::arrow::array::{Array, RecordBatch};
-use meridian_sql::types::{SessionFormat, text};
+use meridian_sql::arrow::array::RecordBatch;
+use meridian_sql::types::{SessionFormat, cell, text};
 use meridian_sql::{ColumnDescription, Notice, Outcome, Prepared, Series, Session, SqlError};
 use meridian_txn::waits::Cause;
 
@@ -128,7 +128,7 @@ fn append(
     for row in 0..batch.num_rows() {
         let mut values = Vec::with_capacity(columns.len());
         for (column, array) in columns.iter().zip(batch.columns()) {
-            values.push(if array.is_null(row) {
+            values.push(if cell::is_null(array, row) {
                 None
             } else {
                 Some(text::format(array, row, column.pg_type, &format)?)

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use meridian_sql::arrow::array::{Array, RecordBatch};
-use meridian_sql::types::{SessionFormat, binary, text};
+use meridian_sql::types::{SessionFormat, binary, cell, text};
 use meridian_sql::{ColumnDescription, SqlError, SqlState};
 use pgwire::messages::Message as _;
 use pgwire::messages::data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, RowDescription};
@@ -98,7 +98,7 @@ fn encode_values(
     for (i, column) in columns.iter().enumerate() {
         let array = batch.column(i);
         // An untyped NULL has no bits that say so.
-        if array.is_null(row) || array.data_type().is_null() {
+        if cell::is_null(array, row) {
             output.put_i32(-1);
             continue;
         }

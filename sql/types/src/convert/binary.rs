@@ -11,7 +11,7 @@ use crate::calendar::{
     POSTGRES_EPOCH_MICROS, TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY, check_timestamp,
     date_from_days,
 };
-use crate::cell::Cell;
+use crate::cell::{self, Cell};
 use crate::error::{SqlError, SqlState};
 use crate::number::plain_nan;
 use crate::numeric::decimal::{Decimal, write_binary128};
@@ -196,7 +196,7 @@ fn write_record(record: &StructArray, row: usize, out: &mut BytesMut) -> Result<
     for (field, column) in record.fields().iter().zip(record.columns()) {
         let pg_type = PgType::of_field(field);
         out.put_u32(pg_type.oid());
-        if column.is_null(row) {
+        if cell::is_null(column, row) {
             out.put_i32(-1);
         } else {
             with_length(out, |out| encode(column, row, pg_type, out))?;

@@ -6,7 +6,7 @@ use datafusion::common::ScalarValue;
 
 use super::assign::assign;
 use super::{array, bytea};
-use crate::cell::Cell;
+use crate::cell::{self, Cell};
 use crate::error::{SqlError, SqlState};
 use crate::format::{SessionFormat, dates};
 use crate::numeric::decimal::{self, Decimal};
@@ -364,7 +364,7 @@ fn write_record(
         if index > 0 {
             out.put_u8(b',');
         }
-        if column.is_null(row) || column.data_type().is_null() {
+        if cell::is_null(column, row) {
             continue;
         }
         let mut text = BytesMut::new();
