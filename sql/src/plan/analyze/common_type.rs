@@ -116,7 +116,8 @@ fn align_for_planning(parts: Vec<&mut Expr>, schema: &DFSchema) {
     // Analysis reports types that do not match.
     let Ok(Some(target)) = common_type("", types.iter().flatten().copied()) else { return };
     let is_float = matches!(target, PgType::Float4 | PgType::Float8);
-    let reads_literals = target.is_number() || matches!(category(target), Some('B' | 'D' | 'T'));
+    let reads_literals =
+        target.is_number() || matches!(category(target), Some('B' | 'D' | 'H' | 'T' | 'U' | 'X'));
     for (part, own) in parts.into_iter().zip(types) {
         if own.is_some_and(|own| is_float && numeric::is_numeric(own))
             || reads_literals && unknown_text(part).is_some()
@@ -427,21 +428,21 @@ pub(super) fn call(
     Ok(of_type(Expr::ScalarFunction(call), unified))
 }
 
-/// Whether a column of a branch is a quoted literal, whose type is open, below what tells doubles apart or has been
-/// given a name. What a projection on top has can be seen without that.
-fn is_open(branch: &LogicalPlan, column: usize) -> bool {
+/// The text of a branch's column that is a quoted literal, also below DISTINCT or an alias.
+fn literal_of(branch: &LogicalPlan, column: usize) -> Option<String> {
     let mut input = branch;
     while let LogicalPlan::Distinct(Distinct::All(below))
     | LogicalPlan::SubqueryAlias(SubqueryAlias { input: below, .. }) = input
     {
         input = below;
     }
-    match input {
-        LogicalPlan::Projection(Projection { expr, .. }) if !std::ptr::eq(input, branch) => {
-            expr.get(column).is_some_and(|expr| unknown_text(&bare(expr)).is_some())
-        }
-        _ => false,
-    }
+    let LogicalPlan::Projection(Projection { expr, .. }) = input else { return None };
+    unknown_text(&bare(expr.get(column)?)).map(str::to_owned)
+}
+
+/// Whether a column of a branch is a quoted literal that its topmost node does not show.
+fn is_open(branch: &LogicalPlan, column: usize) -> bool {
+    !matches!(branch, LogicalPlan::Projection(_)) && literal_of(branch, column).is_some()
 }
 
 /// The expression without its names.
@@ -494,9 +495,13 @@ fn branches(
         let types: Vec<_> = types.collect();
         let Some(target) = common(what, &types)? else { continue };
         let quoted = branches.iter().any(|branch| unknown_text(&own(branch)).is_some());
-        // A literal may be longer than the other values.
-        let target =
-            if quoted || open.contains(&true) { target.without_modifier() } else { target };
+        // A literal may be longer than the other values. If none is, a `char(n)` keeps its padding.
+        let literals = inputs.iter().filter_map(|input| literal_of(input, column));
+        let target = match (target, literals.map(|it| it.chars().count()).max()) {
+            (PgType::Char(Some(most)), Some(longest)) if longest <= most as usize => target,
+            (_, Some(_)) => target.without_modifier(),
+            (_, None) => target,
+        };
         let free = need_own_scale(target, &types, quoted);
         let branches = branches.iter_mut().zip(&mut changed);
         for (((branch, changed), own_type), open) in branches.zip(&types).zip(open) {
