@@ -347,7 +347,7 @@ impl ContextProvider for Scope {
     }
 
     fn create_cte_work_table(&self, name: &str, schema: SchemaRef) -> Result<Arc<dyn TableSource>> {
-        Ok(recursive::work_table(name, &schema))
+        Ok(recursive::work_table(name, schema.fields(), &[]))
     }
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {

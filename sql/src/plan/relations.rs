@@ -47,8 +47,9 @@ impl RelationPlanner for Relations {
         };
         HANDED_BACK.set(true);
         let mut plan = context.plan(relation)?;
-        if alias.as_ref().is_some_and(|alias| alias.name.value == RECURSIVE_TERM) {
-            plan = recursive::without_types(plan)?;
+        if let Some(name) = alias.as_ref().and_then(|it| it.name.value.strip_prefix(RECURSIVE_TERM))
+        {
+            plan = recursive::without_types(name, plan)?;
         } else if has_mixed_branches(&plan) {
             plan = with_common_types(plan, context.context_provider().options())?;
         }

@@ -23,14 +23,21 @@ use crate::plan::analyze::common_type::common_type;
 use crate::tree::PlanTree;
 
 /// The work table for a non-recursive term with these columns. Later steps may give a `numeric`
-/// more digits.
-pub(crate) fn work_table(name: &str, first: &Schema) -> Arc<dyn TableSource> {
-    let column = |field: &FieldRef| match PgType::of_field(field) {
+/// more digits, except in the `carried` columns, whose values every step passes on unchanged.
+pub(crate) fn work_table(
+    name: &str,
+    own: &[FieldRef],
+    carried: &[FieldRef],
+) -> Arc<dyn TableSource> {
+    let column = |field: &FieldRef, is_carried: bool| match PgType::of_field(field) {
+        own if numeric::is_numeric(own) && is_carried => field.as_ref().clone().with_nullable(true),
         own if numeric::is_numeric(own) => PgType::UnboundedNumeric.field(field.name(), true),
         own if is_plain(field.data_type()) => own.field(field.name(), true),
         _ => field.as_ref().clone(),
     };
-    let schema = Arc::new(Schema::new(first.fields().iter().map(column).collect::<Vec<Field>>()));
+    let own = own.iter().map(|field| column(field, false));
+    let columns: Vec<Field> = own.chain(carried.iter().map(|field| column(field, true))).collect();
+    let schema = Arc::new(Schema::new(columns));
     provider_as_source(Arc::new(WorkTable { name: name.to_owned(), schema }))
 }
 
@@ -70,6 +77,10 @@ pub(super) fn reads_outer_work_table(plan: &LogicalPlan) -> bool {
     !outer_work_tables(plan).is_empty()
 }
 
+fn reads(name: &str, plan: &LogicalPlan) -> bool {
+    outer_work_tables(plan).iter().any(|(own, _)| own == name)
+}
+
 fn misplaced(name: &str, place: &str) -> DataFusionError {
     let message = format!("recursive reference to query \"{name}\" must not appear {place}");
     external(SqlError::new(SqlState::INVALID_RECURSION, message))
@@ -77,7 +88,7 @@ fn misplaced(name: &str, place: &str) -> DataFusionError {
 
 /// Refuses recursive terms for which repeating a step is not defined.
 fn check(name: &str, term: &LogicalPlan) -> Result<()> {
-    let reads = |plan: &LogicalPlan| outer_work_tables(plan).iter().any(|(own, _)| own == name);
+    let reads = |plan: &LogicalPlan| reads(name, plan);
     term.apply_subqueries(|subquery| match reads(subquery) {
         true => Err(misplaced(name, "within a subquery")),
         false => Ok(TreeNodeRecursion::Continue),
@@ -104,14 +115,19 @@ fn reads_directly(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// The alias under which `dialect` moves a recursive term into FROM.
-pub(crate) const RECURSIVE_TERM: &str = "\u{1}recursive term";
+/// `dialect` moves a recursive term into FROM, with an alias of this prefix and the query's name.
+pub(crate) const RECURSIVE_TERM: &str = "\u{1}term of ";
 
-/// Puts a projection of NULLs over a recursive term, which [`prepared`] removes.
+/// Checks a recursive term, and puts a projection of NULLs over it, which [`with_term`] removes.
 ///
 /// DataFusion compares the Arrow types of the two terms. It would refuse many pairs that PostgreSQL
 /// accepts, such as `numeric`s of different scales, and cast others. [`typed`] applies PostgreSQL's rule.
-pub(crate) fn without_types(term: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn without_types(name: &str, term: LogicalPlan) -> Result<LogicalPlan> {
+    check(name, &term)?;
+    if !reads(name, &term) {
+        // DataFusion plans an ordinary union.
+        return Ok(term);
+    }
     let null = |it: Column| lit(ScalarValue::Null).alias_qualified(it.relation, it.name);
     let nulls = term.schema().columns().into_iter().map(null).collect();
     Projection::try_new(nulls, Arc::new(term)).map(LogicalPlan::Projection)
@@ -127,7 +143,9 @@ fn with_types(mut plan: &LogicalPlan) -> Option<&Arc<LogicalPlan>> {
                 return Some(&nulls.input);
             }
             LogicalPlan::Projection(projection) => &projection.input,
-            LogicalPlan::SubqueryAlias(named) if named.alias.table() == RECURSIVE_TERM => {
+            LogicalPlan::SubqueryAlias(named)
+                if named.alias.table().starts_with(RECURSIVE_TERM) =>
+            {
                 is_inside = true;
                 &named.input
             }
@@ -136,14 +154,13 @@ fn with_types(mut plan: &LogicalPlan) -> Option<&Arc<LogicalPlan>> {
     }
 }
 
-/// Restores the recursive term of a fresh recursive query, and checks it.
-pub(crate) fn prepared(mut query: RecursiveQuery) -> Result<RecursiveQuery> {
+/// Restores the recursive term of a fresh recursive query.
+pub(crate) fn with_term(mut query: RecursiveQuery) -> RecursiveQuery {
     // A statement that is rewritten twice has two projections of NULLs.
     while let Some(term) = with_types(&query.recursive_term) {
         query.recursive_term = Arc::clone(term);
     }
-    check(&query.name, &query.recursive_term)?;
-    Ok(query)
+    query
 }
 
 /// Gives both terms the types of the work table.

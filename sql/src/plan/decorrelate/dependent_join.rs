@@ -199,10 +199,10 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
 
     fn recursive(&mut self, query: &RecursiveQuery) -> Result<LogicalPlan> {
         let first = self.plan(&query.static_term)?;
-        self.work_tables.push((
-            query.name.clone(),
-            recursive::work_table(&query.name, first.schema().as_arrow()),
-        ));
+        let (own, carried) =
+            first.schema().fields().split_at(query.static_term.schema().fields().len());
+        let table = recursive::work_table(&query.name, own, carried);
+        self.work_tables.push((query.name.clone(), table));
         let later = self.plan(&query.recursive_term);
         self.work_tables.pop();
         let query = RecursiveQuery::try_new(

@@ -29,7 +29,7 @@ pub(super) fn normalize(plan: LogicalPlan) -> Result<LogicalPlan> {
             LogicalPlan::Projection(select) => unnested_first(select)?,
             LogicalPlan::Sort(sort) => sorted_first(sort)?,
             LogicalPlan::RecursiveQuery(query) => {
-                Some(LogicalPlan::RecursiveQuery(recursive::prepared(query.clone())?))
+                Some(LogicalPlan::RecursiveQuery(recursive::with_term(query.clone())))
             }
             LogicalPlan::Aggregate(aggregate) => {
                 refuse_dependent_sets(aggregate)?;

@@ -121,7 +121,7 @@ pub(super) fn recursive(table: &mut Cte) -> Result<(), SqlError> {
     if is_set_operation(left) {
         move_into_from(left, SET_OPERATION);
     }
-    move_into_from(right, RECURSIVE_TERM);
+    move_into_from(right, &format!("{RECURSIVE_TERM}{name}"));
     Ok(())
 }
 
