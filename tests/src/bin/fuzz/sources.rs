@@ -146,9 +146,12 @@ impl Author<'_> {
     fn recursive(&mut self, name: &str, kind: Kind) {
         let cast = crate::types::named(kind).name;
         let from = self.table();
-        // Without casts, the types of the two terms can differ in width, scale or length.
-        let cast = if self.chance.one_in(2) { format!("::{cast}") } else { String::new() };
-        let start = format!("SELECT 0, ({}){cast} FROM {from}", self.expression(kind, 1));
+        // Without casts, the numbers of the two terms can differ in width or scale.
+        let is_bare = matches!(kind, "int" | "numeric" | "float8") && self.chance.one_in(2);
+        let cast = if is_bare { String::new() } else { format!("::{cast}") };
+        // `coalesce` drops the type modifier, which PostgreSQL would also require of the other term.
+        let first = self.expression(kind, 1);
+        let start = format!("SELECT 0, coalesce({first}, NULL){cast} FROM {from}");
         let columns = vec![(format!("{name}.c1"), "int"), (format!("{name}.c2"), kind)];
         self.scope = vec![Source { columns, keys: Vec::new() }];
         let joined = match self.chance.one_in(2) {
