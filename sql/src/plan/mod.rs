@@ -21,7 +21,7 @@ pub(crate) mod cache;
 pub(crate) mod calls;
 
 mod computed_indexes;
-pub(crate) mod cte;
+mod cte;
 mod decorrelate;
 pub(crate) mod domains;
 mod frozen;

@@ -14,9 +14,10 @@ use datafusion::sql::sqlparser::ast::TableFactor;
 use meridian_sql_types::session_format;
 
 use super::analyze::coerce;
-use super::cte::recursive::{self, RECURSIVE_TERM};
+use super::cte::recursive;
 use super::limits::check_shape;
 use super::normalize::{functional_dependencies, normalize};
+use crate::rewrite::dialect::RECURSIVE_TERM;
 
 pub(super) fn planners() -> &'static [Arc<dyn RelationPlanner>] {
     static PLANNERS: LazyLock<[Arc<dyn RelationPlanner>; 1]> =

@@ -20,6 +20,7 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use crate::exec::recursion::WorkTable;
 use crate::plan::analyze::cast::{self, Formats};
 use crate::plan::analyze::common_type::common_type;
+use crate::rewrite::dialect::RECURSIVE_TERM;
 use crate::tree::PlanTree;
 
 /// The work table for a non-recursive term with these columns. Later steps may give a `numeric`
@@ -114,9 +115,6 @@ fn reads_directly(plan: &LogicalPlan) -> bool {
         _ => plan.inputs().into_iter().any(reads_directly),
     }
 }
-
-/// `dialect` moves a recursive term into FROM, with an alias of this prefix and the query's name.
-pub(crate) const RECURSIVE_TERM: &str = "\u{1}term of ";
 
 /// Checks a recursive term, and puts a projection of NULLs over it, which [`with_term`] removes.
 ///

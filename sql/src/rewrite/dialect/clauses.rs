@@ -12,8 +12,7 @@ use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::visit_relations;
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::{SET_OPERATION, cast_to, is_set_operation, move_into_from, order};
-use crate::plan::cte::recursive::RECURSIVE_TERM;
+use super::{RECURSIVE_TERM, SET_OPERATION, cast_to, is_set_operation, move_into_from, order};
 use crate::rewrite::output_names;
 
 /// Resolves the positions in DISTINCT ON, and puts its expressions in front of ORDER BY. DataFusion

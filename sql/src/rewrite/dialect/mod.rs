@@ -121,6 +121,9 @@ fn is_set_operation(body: &SetExpr) -> bool {
 /// The alias of a set operation that was moved into FROM, where planning finds the types of its columns.
 const SET_OPERATION: &str = "\u{1}set";
 
+/// A recursive term is moved into FROM under an alias of this prefix and the query's name.
+pub(crate) const RECURSIVE_TERM: &str = "\u{1}term of ";
+
 fn move_into_from(body: &mut SetExpr, alias: &str) {
     let mut inner = build::select(vec![], vec![], None);
     std::mem::swap(inner.body.as_mut(), body);
