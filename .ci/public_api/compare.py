@@ -31,6 +31,8 @@ Facts = Iterator[tuple[str, Value]]
 
 # The other auto traits are unstable or advisory, and follow from any change of a private field.
 AUTO_TRAITS = {"Send", "Sync", "Unpin"}
+# With an error type, this alias is the standard `Result`.
+DATAFUSION_RESULT = "datafusion_common::error::Result"
 VALUE_KINDS = {"function", "constant", "static"}
 
 
@@ -150,7 +152,10 @@ class Api:
 
         match value:
             case {"id": number, "args": arguments}:
-                return self.name(self.workspace.resolve(owner.sibling(number))) + render(arguments)
+                name = self.name(self.workspace.resolve(owner.sibling(number)))
+                if name == DATAFUSION_RESULT and len(arguments["angle_bracketed"]["args"]) == 2:
+                    name = "core::result::Result"
+                return name + render(arguments)
             case {"angle_bracketed": {"args": arguments, "constraints": constraints}}:
                 return f"<{render(arguments + constraints)}>" if arguments or constraints else ""
             case {"inputs": inputs, "output": output, "is_c_variadic": _}:
