@@ -91,7 +91,7 @@ async function use(source) {
   });
   await users.upsert({ email: ann.email, role: "writer" }, ["email"]);
   const where = { title: ILike("hel%") };
-  const relations = ["author", "tags"];
+  const relations = { author: true, tags: true };
   const [[post], count] = await posts.findAndCount({ where, relations, take: 5 });
   await users.softDelete(ann.id);
   const { price, words, version, author, tags } = post;
