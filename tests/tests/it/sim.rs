@@ -107,10 +107,14 @@ async fn faults_cause_only_retryable_errors_at_read_committed() {
 }
 
 /// A transaction locks a table, and then waits for the advisory lock of a session whose node has crashed.
+///
+/// A change in Raft's timing can lead the run elsewhere. About 3% of the subsets of this seed's faults
+/// reach that state.
 #[tokio::test]
 #[ignore = "long: .ci/full runs it"]
 async fn writes_may_wait_for_the_lease_of_a_dead_session() {
-    let replay = ["sim", "--seed=1799032000028", "--protocol=commit_wait", "--replay"];
+    let faults = "--faults=1,3,6,7,9,12,13,14,15";
+    let replay = ["sim", "--seed=1799032000028", "--protocol=commit_wait", faults, "--replay"];
     let (code, out, err) = run_to_end(&replay).await;
     assert_eq!(code, Some(0), "{out}{err}");
     assert!((out + &err).contains("waits for a dead session's lease"));
