@@ -14,6 +14,7 @@
 //! * An entry that does not change the data file may be applied again after a crash, because its
 //!   position is recorded only with the next one that does. A state machine that remembers something
 //!   of such entries persists it periodically.
+//! * A closed applier writes nothing more, even if its feed is still delivering entries or an image.
 //!
 //! # Caveats
 //!
@@ -22,6 +23,7 @@
 //! * An entry that affects several state machines of a node is applied while the others are paused.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -104,10 +106,6 @@ impl<'l> Guards<'l> {
     }
 }
 
-fn taken_over() -> io::Error {
-    io::Error::other("another tablet has taken over what this replica held")
-}
-
 /// Waits until everything that a data file was given is durable.
 pub(crate) async fn flush(data: &DataStore) -> io::Result<()> {
     let (done, durable) = oneshot::channel();
@@ -126,6 +124,8 @@ pub struct Applier {
     /// Held alone by what concerns several groups of the node.
     applying: Arc<RwLock<()>>,
     progress: Mutex<Progress>,
+    /// Read and written only while `applying` is held.
+    is_closed: AtomicBool,
 }
 
 impl Applier {
@@ -140,7 +140,26 @@ impl Applier {
         applying: Arc<RwLock<()>>,
     ) -> io::Result<Self> {
         let progress = Progress::read(group, &data.snapshot().map_err(to_io)?)?;
-        Ok(Self { group, data, machine, applying, progress: Mutex::new(progress) })
+        let (progress, is_closed) = (Mutex::new(progress), false.into());
+        Ok(Self { group, data, machine, applying, progress, is_closed })
+    }
+
+    /// Waits for the entry or image that is being applied, and refuses all later ones.
+    pub(crate) fn close(&self) {
+        let _guards = Guards::take(&self.applying, true);
+        self.is_closed.store(!mutants::is("closed-replica-applies"), Ordering::Relaxed);
+    }
+
+    /// Locks `applying`. Fails if the replica may no longer write to the data file.
+    fn begin_write(&self, alone: bool) -> io::Result<Guards<'_>> {
+        let guards = Guards::take(&self.applying, alone);
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the replica is closed"));
+        }
+        if self.machine.is_over() {
+            return Err(io::Error::other("another tablet has taken over what this replica held"));
+        }
+        Ok(guards)
     }
 
     /// The group whose replica it is.
@@ -173,7 +192,7 @@ impl Applier {
     /// What the command answered.
     ///
     /// # Errors
-    /// When the data file fails, or what the state machine held was taken over by another.
+    /// When the data file fails, the applier is closed, or another state machine has taken over its rows.
     ///
     /// # Panics
     /// When the feed repeats itself.
@@ -187,10 +206,7 @@ impl Applier {
             Entry::Command(command) => self.machine.concerns_others(command),
             _ => false,
         };
-        let _guards = Guards::take(&self.applying, concerns_others);
-        if self.machine.is_over() {
-            return Err(taken_over());
-        }
+        let _guards = self.begin_write(concerns_others)?;
         let mut progress = self.progress();
         let repeats = mutants::is("applied-twice") && progress.at == Some(at);
         assert!(progress.at < Some(at) || repeats, "an entry is applied once, in order");
@@ -235,14 +251,11 @@ impl Applier {
     /// Replaces the state by an image, durably.
     ///
     /// # Errors
-    /// When the image is incomplete, the data file fails, or another replica owns the rows.
+    /// When the image is incomplete, the data file fails, the applier is closed, or another replica owns the rows.
     pub(crate) async fn install(&self, progress: Progress, image: Image) -> io::Result<()> {
         blocking(|| image.verify())?;
         {
-            let _guards = Guards::take(&self.applying, true);
-            if self.machine.is_over() {
-                return Err(taken_over());
-            }
+            let _guards = self.begin_write(true)?;
             let old = self.data.snapshot().map_err(to_io)?;
             let records = image.records()?;
             let incoming = self.machine.offered(&records)?;

@@ -173,6 +173,22 @@ fn replicas_of_one_feed_are_equal_whatever_happens_to_them() {
 }
 
 #[test]
+fn a_closed_applier_refuses_entries_and_images() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let env: Env = world.node(1);
+        let [source, closed] = [(); 2].map(|()| Replica::open(&env, SimulatedDisk::new()));
+        let (at, entry) = (Position { term: 1, index: 1 }, Entry::Command(b"key"));
+        source.applier.apply(at, entry, None).expect("applied");
+        let (progress, image) = source.applier.image().await.expect("an image");
+
+        closed.applier.close();
+        assert!(closed.applier.apply(at, entry, None).is_err());
+        assert!(closed.applier.install(progress, image).await.is_err());
+        assert_eq!(closed.state(), (Progress::default(), 0, Vec::new()));
+    });
+}
+
+#[test]
 #[should_panic(expected = "an entry is applied once, in order")]
 fn a_feed_that_repeats_itself_is_stopped() {
     World::run_virtual(1, CostModel::default(), |world| async move {

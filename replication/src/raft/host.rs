@@ -179,6 +179,7 @@ impl Host {
         }
         let adapter =
             Machine::new(env, applier, self.storage.logs.clone(), Arc::clone(&shared.applied));
+        let applier = adapter.applier();
         let network = Network { group: Arc::clone(&shared), peers: Arc::clone(&self.peers) };
         let config = self.timing.config(&*self.env).validate().map_err(io::Error::other)?;
         let quorum_timeout = Duration::from_millis(self.env.tokio_millis(self.timing.election_max));
@@ -189,7 +190,8 @@ impl Host {
             raft.as_mut().poll(context)
         });
         let raft = raft.await.map_err(io::Error::other)?;
-        let instance = Instance { raft, node: self.node, quorum_timeout, floor, may_lack_floor };
+        let instance =
+            Instance { raft, applier, node: self.node, quorum_timeout, floor, may_lack_floor };
         let replica = Replica::new(shared, instance);
         lock(&self.replicas).insert(group, replica.clone());
         self.leases.detector.note_change();
@@ -266,14 +268,16 @@ impl Host {
         lock(&self.replicas).values().cloned().collect()
     }
 
-    /// Stops a replica if it is open, and keeps its stored state. Set `group_is_over` if the whole
-    /// group is being shut down permanently. A leader then does not prompt its followers to elect a
-    /// successor.
+    /// Stops a replica if it is open. Its stored state is kept and no longer changes, so the caller
+    /// may remove it or open the replica again.
+    ///
+    /// Set `group_is_over` if the whole group is being shut down permanently. A leader then does not
+    /// prompt its followers to elect a successor.
     pub async fn close(&self, group: TabletId, group_is_over: bool) {
         let replica = lock(&self.replicas).remove(&group);
         if let Some(replica) = replica {
             replica.retire(group_is_over);
-            replica.instance.shutdown().await;
+            replica.instance.close().await;
         }
     }
 

@@ -8,6 +8,7 @@
 //! result ignore that failure.
 
 use std::io;
+use std::sync::Weak;
 use std::time::Duration;
 
 use meridian_storage::NodeId;
@@ -19,11 +20,13 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use super::liveness::Role;
 use super::machine::Machine;
 use super::types::{LeaderId, LogId, NO_NODE, RaftTypes, Vote, node_of};
+use crate::applier::Applier;
 
 /// A handle to a running openraft instance.
 #[derive(Clone)]
 pub(super) struct Instance {
     pub(super) raft: openraft::Raft<RaftTypes, Machine>,
+    pub(super) applier: Weak<Applier>,
     pub(super) node: NodeId,
     /// How long a leader waits for a majority to confirm that it is still the leader. The duration
     /// is in Tokio's time, which openraft's timers use. In a simulation, that differs from the
@@ -161,7 +164,16 @@ impl Instance {
         let _ = self.raft.handle_transfer_leader(request).await;
     }
 
+    /// Stops Raft. openraft's state machine task may still apply the entries that it has been given.
     pub(super) async fn shutdown(&self) {
         let _ = self.raft.shutdown().await;
+    }
+
+    /// Stops Raft, and all changes of the replica's stored state.
+    pub(super) async fn close(&self) {
+        if let Some(applier) = self.applier.upgrade() {
+            applier.close();
+        }
+        self.shutdown().await;
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -163,6 +163,11 @@ impl Machine {
         let machine = Self { env, applier: Arc::new(applier), logs, state };
         machine.publish_applied();
         machine
+    }
+
+    /// A handle that does not keep the data file open.
+    pub(super) fn applier(&self) -> Weak<Applier> {
+        Arc::downgrade(&self.applier)
     }
 
     /// Applies one entry, and returns the state machine's response. A panic becomes an error, so

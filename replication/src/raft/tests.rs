@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use meridian_storage::{
     DataSnapshot, KeyRange, NodeId, SimulatedDisk, Storage, StorageOptions, TabletId, WriteBatch,
 };
@@ -13,9 +14,10 @@ use super::election::on_vote;
 use super::messages::Candidacy;
 use super::service::on_group_heartbeat;
 use super::types::Vote;
-use super::{Host, Replica, Timing, bootstrap_group};
+use super::{Host, ProposeError, Replica, Timing, bootstrap_group};
+use crate::applier::Progress;
 use crate::net::{Registry, SimulatedNetwork, Topology};
-use crate::{Members, Position, StateMachine};
+use crate::{Members, Position, StateMachine, failpoints};
 
 const GROUP: TabletId = TabletId::new(1);
 const SETTLE: Duration = Duration::from_secs(5);
@@ -135,6 +137,28 @@ fn a_removed_replica_keeps_its_last_entry_as_its_floor() {
         host.forget(GROUP).await.unwrap();
         assert!(last.is_some());
         assert_eq!(host.open(GROUP, Arc::new(Machine), None).await.unwrap().instance.floor, last);
+    });
+}
+
+#[test]
+fn a_closed_replica_does_not_apply_the_entries_that_were_waiting() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        let (host, leader, storage) = &nodes[0];
+        let progress = || Progress::read(GROUP, &storage.data.snapshot().unwrap()).unwrap();
+        let before = progress();
+        let (delayed, submitted) = futures::future::join(
+            world.node(0).timeout(SETTLE, world.hold_next(failpoints::APPLIES, SETTLE)),
+            leader.submit(leader.leader_term().unwrap(), vec![0].into()),
+        )
+        .await;
+        assert_eq!(delayed.unwrap().unwrap().label, 1);
+
+        host.close(GROUP, false).await;
+        world.node(0).sleep(2 * SETTLE).await;
+        assert_eq!(progress(), before);
+        assert!(matches!(submitted.unwrap().outcome().await, Err(ProposeError::Unknown(_))));
+        assert!(host.watchdog().failed().now_or_never().is_none());
     });
 }
 
