@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use datafusion::catalog::TableFunctionArgs;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::{DFSchema, Result, ScalarValue, TableReference};
+use datafusion::common::{DFSchema, Result, ScalarValue, TableReference, internal_err};
 use datafusion::config::SqlParserOptions;
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::execution::context::ExecutionProps;
@@ -167,14 +167,7 @@ impl Scope {
     /// Runs DataFusion's planner. That looks up a table even for the name of a WITH query, which would
     /// make the statement depend on the absence of such a table.
     fn translate(&self, query: ast::Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan> {
-        let plan = |scope: &Self, query| {
-            let mut context =
-                PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
-            SqlToRel::new_with_options(scope, parser_options()).sql_statement_to_plan_with_context(
-                ast::Statement::Query(Box::new(query)),
-                &mut context,
-            )
-        };
+        let plan = |scope: &Self, query| scope.query_to_plan(query, parameters);
         let with_names = Vec::from_iter(names_of_with(&query));
         if !with_names.is_empty() {
             match plan(&Self { with_names, ..self.clone() }, query.clone()) {
@@ -186,6 +179,22 @@ impl Scope {
         match self.with_names.is_empty() {
             true => plan(self, query),
             false => plan(&Self { with_names: Vec::new(), ..self.clone() }, query),
+        }
+    }
+
+    /// DataFusion's plan of a query. It is planned as a subquery, because the planner of statements refuses
+    /// columns that are named like the optimizer's aliases. `SkipTakenAliases` keeps those apart instead.
+    fn query_to_plan(
+        &self,
+        query: ast::Query,
+        parameters: &[Option<FieldRef>],
+    ) -> Result<LogicalPlan> {
+        let planner = SqlToRel::new_with_options(self, parser_options());
+        let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
+        let exists = ast::Expr::Exists { subquery: Box::new(query), negated: false };
+        match planner.sql_to_expr(exists, &DFSchema::empty(), &mut context)? {
+            Expr::Exists(exists) => Ok(Arc::unwrap_or_clone(exists.subquery.subquery)),
+            other => internal_err!("a query was planned as {other}"),
         }
     }
 

@@ -29,6 +29,7 @@ mod order_of_joins;
 mod ordering;
 pub(crate) mod simplify;
 mod single_row_joins;
+mod taken_aliases;
 mod union_order;
 mod unused_columns;
 mod volatile_filters;
@@ -77,6 +78,7 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
         Arc::new(volatile_filters::SeparateVolatile),
         except(logical::push_down_filter::PushDownFilter::new(), filters_barrier),
         Arc::new(single_row_joins::JoinSingleRowsEarly),
+        Arc::new(taken_aliases::SkipTakenAliases),
         Arc::new(logical::common_subexpr_eliminate::CommonSubexprEliminate::new()),
         Arc::new(unused_columns::RemoveUnusedColumns),
         Arc::new(CheckedOperands),
