@@ -33,6 +33,11 @@ const STUCK: Duration = Duration::from_millis(10);
 /// A thread waits at most this long for another to take over its worker.
 const HANDOVER: Duration = Duration::from_secs(1);
 
+/// A thread without a worker ends after this time. tokio wakes such threads in turn, so with its default of
+/// 10 s none would end under load, and each holds megabytes of the allocator's partly used pages. With 10 ms,
+/// starting threads again costs a twentieth of the CPU time.
+const KEEP_ALIVE: Duration = Duration::from_millis(200);
+
 /// The most polls that run on extra threads. On an overloaded machine, a worker that only waits for a core
 /// looks stuck, and each extra thread makes that worse.
 const MAX_EXTRA: usize = 6;
@@ -133,6 +138,7 @@ fn runtime_of(count: usize, name: &str, stack_size: usize) -> io::Result<Runtime
         .worker_threads(count)
         .thread_name(name)
         .thread_stack_size(stack_size)
+        .thread_keep_alive(KEEP_ALIVE)
         .on_thread_start(move || {
             WORKERS.with(|it| drop(it.set(Arc::clone(&workers))));
             RUNTIME.with(|it| drop(it.set(Handle::current())));
@@ -279,6 +285,40 @@ mod tests {
     #[test]
     fn blocking_work_holds_no_worker() {
         hold_five_threads(Duration::ZERO, |all| _ = blocking(|| all.wait()));
+    }
+
+    #[test]
+    fn the_threads_of_a_burst_end_although_blocking_work_continues() {
+        const BURST: usize = 10;
+        let runtime = runtime_of(2, "node", 1 << 20).expect("a runtime");
+        runtime.block_on(async {
+            let (env, all) = (World::real(1).node(1), Arc::new(Barrier::new(BURST + 1)));
+            let (report, reports) = mpsc::channel();
+            // Each of the runtime's threads holds a reference to its `Workers`.
+            let block = |wait: Box<dyn FnOnce() + Send>| {
+                let report = report.clone();
+                env.spawn(async move {
+                    blocking(wait);
+                    let references = WORKERS.with(|it| it.get().map(Arc::strong_count));
+                    report
+                        .send(references.expect("a thread of the runtime"))
+                        .expect("the test waits");
+                });
+            };
+            for all in [&all; BURST].map(Arc::clone) {
+                block(Box::new(move || _ = all.wait()));
+            }
+            all.wait();
+            let most = reports.iter().take(BURST).max().expect("a report");
+            for _ in 0..300 {
+                env.sleep(Duration::from_millis(100)).await;
+                block(Box::new(|| {}));
+                if reports.recv().expect("a report") <= most - BURST / 2 {
+                    return;
+                }
+            }
+            panic!("most threads of the burst are left");
+        });
     }
 
     #[test]
