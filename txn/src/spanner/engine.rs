@@ -356,10 +356,14 @@ impl Maintenance for TabletMaintenance {
     }
 
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
-        let tablets: Vec<_> = nodes.iter().map(|node| node.open_tablets()).collect();
-        for tablet in tablets.iter().flat_map(|tablets| tablets.values()) {
-            if !tablet.machine().staged().is_empty() {
+        for node in nodes {
+            let tablets = node.open_tablets();
+            if let Some(tablet) = tablets.values().find(|it| !it.machine().staged().is_empty()) {
                 return Err(format!("{} has staged writes", tablet.id()));
+            }
+            let orphan = node.spanner().replicas.find_orphan(node);
+            if let Some(orphan) = orphan.map_err(|error| error.to_string())? {
+                return Err(format!("{} stores {orphan} without an open replica", node.id()));
             }
         }
         Ok(())

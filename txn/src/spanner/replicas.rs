@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use meridian_replication::{Generation, TabletDescriptor};
-use meridian_storage::{TabletId, WriteBatch};
+use meridian_storage::{KeyRange, TabletId, WriteBatch};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -184,6 +184,27 @@ impl Replicas {
             self.remove_replica(node, tablet).await?;
         }
         Ok(())
+    }
+
+    /// Describes a tablet's state or a row that is stored on this node, and belongs to no open
+    /// replica. Both are normal while a replica is being opened or removed.
+    pub(super) fn find_orphan(&self, node: &Node) -> Result<Option<String>> {
+        let (view, open) = (node.storage.data.snapshot()?, self.all());
+        let mut stored = stored_tablets(&view)?;
+        if let Some(closed) = stored.iter().find(|it| !open.contains_key(&it.id)) {
+            return Ok(Some(format!("the state of {}", closed.id)));
+        }
+        stored.sort_unstable_by(|a, b| a.range.cmp(&b.range));
+        let ends =
+            std::iter::once(Some(Vec::new())).chain(stored.iter().map(|it| it.range.end.clone()));
+        let starts = stored.iter().map(|it| Some(it.range.start.clone())).chain([None]);
+        let gaps = ends.zip(starts).filter_map(|(start, end)| Some(KeyRange::new(start?, end)));
+        for gap in gaps.filter(|gap| !gap.is_empty()) {
+            if let Some(key) = view.first_key(&gap)? {
+                return Ok(Some(format!("the row {key:?}")));
+            }
+        }
+        Ok(None)
     }
 
     async fn remove_replica(&self, node: &Node, tablet: TabletId) -> Result<()> {

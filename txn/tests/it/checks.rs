@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_storage::{NodeId, TabletId};
-use meridian_txn::{Node, TabletStatus, convergence};
+use meridian_txn::{Node, TabletStatus, convergence, table_range};
 
-use crate::cluster::{Cluster, insert, key, run};
+use crate::cluster::{Cluster, TABLE, insert, key, run};
 
 /// How long a cluster whose nodes all run and hear each other may take to come to rest.
 const REST: Duration = Duration::from_secs(120);
@@ -47,5 +47,16 @@ fn a_row_that_only_one_replica_has_is_noticed() {
         let why =
             convergence::wait(&cluster.nodes(), Duration::ZERO).await.expect_err("they differ");
         assert!(why.contains("differ"), "{why}");
+    });
+}
+
+#[test]
+fn a_row_that_belongs_to_no_replica_is_noticed() {
+    run(1, "local", Duration::ZERO, |cluster| async move {
+        cluster.create_tablet(1).await;
+        settle(&cluster).await;
+        cluster.slip_in(2, table_range(TABLE + 1).start);
+        let why = convergence::wait(&cluster.nodes(), Duration::ZERO).await.expect_err("an orphan");
+        assert!(why.contains("n2 stores the row"), "{why}");
     });
 }

@@ -158,6 +158,13 @@ const ALL: &[Mutant] = &[
         100,
     )
     .under(Kind::Tablets),
+    mutant(
+        "closed-replica-applies",
+        "a replica applies entries after it was removed",
+        CommitWait,
+        300,
+    )
+    .under(Kind::Tablets),
     mutant("no-recheck", "a row that has changed is not computed again", CommitWait, 100)
         .at(ReadCommitted)
         .with_workload("moves")
