@@ -14,7 +14,7 @@
 //! * An entry that does not change the data file may be applied again after a crash, because its
 //!   position is recorded only with the next one that does. A state machine that remembers something
 //!   of such entries persists it periodically.
-//! * A closed applier writes nothing more, even if its feed is still delivering entries or an image.
+//! * A closed applier begins no write, even if its feed is still delivering entries or an image.
 //!
 //! # Caveats
 //!
@@ -124,7 +124,7 @@ pub struct Applier {
     /// Held alone by what concerns several groups of the node.
     applying: Arc<RwLock<()>>,
     progress: Mutex<Progress>,
-    /// Read and written only while `applying` is held.
+    /// Read only while `applying` is held.
     is_closed: AtomicBool,
 }
 
@@ -144,13 +144,12 @@ impl Applier {
         Ok(Self { group, data, machine, applying, progress, is_closed })
     }
 
-    /// Waits for the entry or image that is being applied, and refuses all later ones.
+    /// Refuses all further entries and images. To wait for one that is being applied, lock `applying`.
     pub(crate) fn close(&self) {
-        let _guards = Guards::take(&self.applying, true);
         self.is_closed.store(!mutants::is("closed-replica-applies"), Ordering::Relaxed);
     }
 
-    /// Locks `applying`. Fails if the replica may no longer write to the data file.
+    /// Locks `applying`. Fails if the replica may no longer change the data file or claim keys.
     fn begin_write(&self, alone: bool) -> io::Result<Guards<'_>> {
         let guards = Guards::take(&self.applying, alone);
         if self.is_closed.load(Ordering::Relaxed) {
@@ -160,6 +159,15 @@ impl Applier {
             return Err(io::Error::other("another tablet has taken over what this replica held"));
         }
         Ok(guards)
+    }
+
+    /// Claims the key range of an image that is being received, given its records.
+    ///
+    /// # Errors
+    /// When the applier is closed, or another replica owns the rows.
+    pub(crate) fn offer(&self, records: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
+        let _guards = self.begin_write(false)?;
+        self.machine.offered(records).map(drop)
     }
 
     /// The group whose replica it is.

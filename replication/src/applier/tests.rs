@@ -181,7 +181,9 @@ fn a_closed_applier_refuses_entries_and_images() {
         source.applier.apply(at, entry, None).expect("applied");
         let (progress, image) = source.applier.image().await.expect("an image");
 
+        assert!(closed.applier.offer(&[]).is_ok());
         closed.applier.close();
+        assert!(closed.applier.offer(&[]).is_err());
         assert!(closed.applier.apply(at, entry, None).is_err());
         assert!(closed.applier.install(progress, image).await.is_err());
         assert_eq!(closed.state(), (Progress::default(), 0, Vec::new()));

@@ -18,7 +18,6 @@ use futures::future::{Either, select};
 use meridian_storage::{LogStore, NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
-use openraft::errors::Fatal;
 use serde::{Deserialize, Serialize};
 
 use super::election::{ElectionQueue, campaign_until_led};
@@ -40,6 +39,11 @@ pub(super) const SERVICE: &str = "liveness";
 
 /// The open replicas of a node.
 pub(super) type Replicas = Mutex<BTreeMap<TabletId, Replica>>;
+
+/// Whether a replica has not been closed. Its group may have a newer one on this node.
+pub(super) fn is_open(replicas: &Replicas, replica: &Replica) -> bool {
+    lock(replicas).get(&replica.group()).is_some_and(|it| Arc::ptr_eq(&it.group, &replica.group))
+}
 
 /// Sends and receives a node's heartbeats. Its tasks end when it is dropped.
 #[derive(Debug)]
@@ -163,7 +167,7 @@ impl Heartbeats {
                 None => peers
                     .extend(self.poll(&replica, epoch, &ranking).await.iter().map(|it| it.node)),
                 // The replica was closed after the list was copied.
-                Some(Fatal::Stopped) => {}
+                Some(_) if !is_open(&self.replicas, &replica) => {}
                 Some(_) if replica.group.has_failed.swap(true, Ordering::Relaxed) => {}
                 Some(why) => {
                     let (node, group) = (replica.node(), replica.group());

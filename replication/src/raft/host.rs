@@ -19,7 +19,7 @@ use super::failure_detector::FailureDetector;
 use super::group::Group;
 use super::group_lease::GroupLease;
 use super::group_liveness::GroupLiveness;
-use super::heartbeats::{self, Heartbeats, Replicas};
+use super::heartbeats::{self, Heartbeats, Replicas, is_open};
 use super::instance::Instance;
 use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
@@ -73,12 +73,9 @@ async fn watch(replica: Replica, replicas: Weak<Replicas>, watchdog: Watchdog) {
             replica.group.env.report(&Event::Elected);
         }
     }
-    let is_open = |replicas: Arc<Replicas>| {
-        lock(&replicas)
-            .get(&replica.group())
-            .is_some_and(|it| Arc::ptr_eq(&it.group, &replica.group))
-    };
-    if !replica.group.machine.is_over() && replicas.upgrade().is_some_and(is_open) {
+    if !replica.group.machine.is_over()
+        && replicas.upgrade().is_some_and(|all| is_open(&all, &replica))
+    {
         let reason = replica
             .instance
             .stop_reason()
@@ -274,10 +271,12 @@ impl Host {
     /// Set `group_is_over` if the whole group is being shut down permanently. A leader then does not
     /// prompt its followers to elect a successor.
     pub async fn close(&self, group: TabletId, group_is_over: bool) {
-        let replica = lock(&self.replicas).remove(&group);
+        let replica = lock(&self.replicas).remove(&group).inspect(|it| it.instance.close_applier());
+        // Wait for an entry or snapshot that is being applied, also after `shutdown` has closed the applier.
+        self.with_apply_paused(|| {});
         if let Some(replica) = replica {
             replica.retire(group_is_over);
-            replica.instance.close().await;
+            replica.instance.shutdown().await;
         }
     }
 
@@ -293,7 +292,12 @@ impl Host {
 
     /// Stops every replica, at a shutdown or after a simulated crash.
     pub async fn shutdown(&self) {
-        let replicas = std::mem::take(&mut *lock(&self.replicas));
+        // A concurrent `close` that no longer finds its replica relies on a closed applier.
+        let replicas = {
+            let mut open = lock(&self.replicas);
+            open.values().for_each(|replica| replica.instance.close_applier());
+            std::mem::take(&mut *open)
+        };
         for replica in replicas.values() {
             replica.instance.shutdown().await;
         }

@@ -164,16 +164,22 @@ impl Instance {
         let _ = self.raft.handle_transfer_leader(request).await;
     }
 
-    /// Stops Raft. openraft's state machine task may still apply the entries that it has been given.
+    /// Stops Raft. Unless the applier is closed, openraft's state machine task may still apply the entries
+    /// that it has been given.
     pub(super) async fn shutdown(&self) {
         let _ = self.raft.shutdown().await;
     }
 
-    /// Stops Raft, and all changes of the replica's stored state.
-    pub(super) async fn close(&self) {
+    /// See [`Applier::close`].
+    pub(super) fn close_applier(&self) {
         if let Some(applier) = self.applier.upgrade() {
             applier.close();
         }
-        self.shutdown().await;
+    }
+
+    /// See [`Applier::offer`].
+    pub(super) fn offer(&self, records: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
+        let applier = self.applier.upgrade();
+        applier.ok_or_else(|| io::Error::other("the replica has stopped"))?.offer(records)
     }
 }

@@ -131,11 +131,7 @@ impl Service for RaftService {
                 // Only one replica on this node may own a key range. `receive` claimed the
                 // snapshot's range at the first chunk. Claim it again, because a lagging replica of
                 // another tablet may have taken it over during the transfer.
-                replica
-                    .group
-                    .machine
-                    .offered(&image.records().map_err(malformed)?)
-                    .map_err(malformed)?;
+                replica.instance.offer(&image.records().map_err(malformed)?).map_err(malformed)?;
                 let snapshot = Snapshot { meta, snapshot: NumberedSnapshot { number, image } };
                 let installed = replica.instance.raft.install_full_snapshot(vote, snapshot).await;
                 outgoing.send(respond(&installed.map_err(malformed)?)?).await.map_err(malformed)
@@ -227,7 +223,7 @@ impl RaftService {
                         // Claim the snapshot's key range. This fails while another local replica
                         // still owns these rows. The leader then retries.
                         let records = Image::records_of(&chunk).map_err(malformed)?;
-                        replica.group.machine.offered(&records).map_err(malformed)?;
+                        replica.instance.offer(&records).map_err(malformed)?;
                     }
                     let is_last = Image::ends_with(&chunk);
                     chunks.push(chunk).map_err(malformed)?;

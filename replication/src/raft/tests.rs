@@ -142,7 +142,12 @@ fn a_removed_replica_keeps_its_last_entry_as_its_floor() {
 
 #[test]
 fn a_closed_replica_does_not_apply_the_entries_that_were_waiting() {
-    World::run_virtual(1, CostModel::default(), |world| async move {
+    close_while_an_entry_waits(false);
+    close_while_an_entry_waits(true);
+}
+
+fn close_while_an_entry_waits(is_shut_down: bool) {
+    World::run_virtual(1, CostModel::default(), move |world| async move {
         let nodes = two_nodes(&world).await;
         let (host, leader, storage) = &nodes[0];
         let progress = || Progress::read(GROUP, &storage.data.snapshot().unwrap()).unwrap();
@@ -154,6 +159,9 @@ fn a_closed_replica_does_not_apply_the_entries_that_were_waiting() {
         .await;
         assert_eq!(delayed.unwrap().unwrap().label, 1);
 
+        if is_shut_down {
+            host.shutdown().await;
+        }
         host.close(GROUP, false).await;
         world.node(0).sleep(2 * SETTLE).await;
         assert_eq!(progress(), before);
