@@ -10,6 +10,7 @@
 //!   since have been split off into a new tablet, whose snapshot this node already has. Those keys
 //!   belong to the replica with the later descriptor generation. The lagging replica skips its
 //!   writes to those keys: the versions are already stored, or were garbage collected.
+//!   If the later replica is removed first, its rows stay and pass to the lagging one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -92,6 +93,17 @@ impl Ownership {
     /// A tablet's range without the [foreign](Self::foreign) parts.
     pub(crate) fn own(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
         own(&lock(&self.0).all, &descriptor.range, descriptor.generation)
+    }
+
+    /// The parts of a replica's range that no other local replica covers. Only these are cleared when it
+    /// is removed, because a lagging replica has skipped its own writes to the others.
+    pub(crate) fn unshared(&self, tablet: TabletId) -> Vec<KeyRange> {
+        let claims = lock(&self.0);
+        let held = claims.all.iter().filter_map(|(id, claim)| Some((*id, &claim.held.as_ref()?.0)));
+        let own = held.clone().filter(|(id, _)| *id == tablet).map(|(_, range)| range.clone());
+        held.filter(|(id, _)| *id != tablet).fold(own.collect(), |parts: Vec<_>, (_, other)| {
+            parts.iter().flat_map(|part| part.without(other)).collect()
+        })
     }
 
     /// Claims `range` for a replica that is about to be created or to receive a Raft snapshot.
@@ -218,6 +230,21 @@ mod tests {
         ownership.hold(PARENT, Some(&parent));
         assert_eq!(ownership.foreign(&parent), []);
         assert!(!lock(&ownership.0).shared);
+    }
+
+    #[test]
+    fn a_removal_keeps_the_rows_that_another_replica_covers() {
+        let ownership = Ownership::default();
+        ownership.hold(CHILD, None);
+        assert_eq!(ownership.unshared(CHILD), []);
+        ownership.hold(CHILD, Some(&tablet(CHILD, 3, 7, 11)));
+        assert_eq!(ownership.unshared(CHILD), [range(3, 7)]);
+        // The lagging parent applies a merge, and will later split off the child again.
+        ownership.hold(PARENT, Some(&tablet(PARENT, 0, 5, 7)));
+        assert_eq!(ownership.unshared(CHILD), [range(5, 7)]);
+        assert_eq!(ownership.unshared(PARENT), [range(0, 3)]);
+        ownership.release(CHILD);
+        assert_eq!(ownership.unshared(PARENT), [range(0, 5)]);
     }
 
     #[test]

@@ -186,7 +186,7 @@ impl Replicas {
         Ok(())
     }
 
-    /// Describes a tablet's state or a row that is stored on this node, and belongs to no open
+    /// Describes a tablet's state or rows that are stored on this node, and belong to no open
     /// replica. Both are normal while a replica is being opened or removed.
     pub(super) fn find_orphan(&self, node: &Node) -> Result<Option<String>> {
         let (view, open) = (node.storage.data.snapshot()?, self.all());
@@ -200,8 +200,8 @@ impl Replicas {
         let starts = stored.iter().map(|it| Some(it.range.start.clone())).chain([None]);
         let gaps = ends.zip(starts).filter_map(|(start, end)| Some(KeyRange::new(start?, end)));
         for gap in gaps.filter(|gap| !gap.is_empty()) {
-            if let Some(key) = view.first_key(&gap)? {
-                return Ok(Some(format!("the row {key:?}")));
+            if !view.is_vacant(&gap)? {
+                return Ok(Some(format!("rows in {gap:?}")));
             }
         }
         Ok(None)
@@ -223,10 +223,8 @@ impl Replicas {
         // these rows.
         node.host.with_apply_paused(|| {
             if !self.ownership.is_over(tablet) {
-                let state = removed.as_ref().and_then(|removed| removed.machine().state());
-                let own = state.map(|state| self.ownership.own(&state.descriptor));
-                let batch =
-                    removal(tablet, own.unwrap_or_default(), &node.storage.data.snapshot()?)?;
+                let rows = self.ownership.unshared(tablet);
+                let batch = removal(tablet, rows, &node.storage.data.snapshot()?)?;
                 node.storage.data.commit(batch)?;
             }
             self.ownership.release(tablet);

@@ -57,6 +57,6 @@ fn a_row_that_belongs_to_no_replica_is_noticed() {
         settle(&cluster).await;
         cluster.slip_in(2, table_range(TABLE + 1).start);
         let why = convergence::wait(&cluster.nodes(), Duration::ZERO).await.expect_err("an orphan");
-        assert!(why.contains("n2 stores the row"), "{why}");
+        assert!(why.contains("n2 stores rows in"), "{why}");
     });
 }
