@@ -8,7 +8,7 @@ use futures::FutureExt;
 use meridian_storage::{KeyBuilder, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, seeds};
 use meridian_txn::{
-    CommitPath, Mode, Node, PlacementChange, ReadAt, Row, SplitOptions, TxnError, Wait, table_range,
+    CommitPath, Mode, Node, PlacementChange, ReadAt, SplitOptions, TxnError, Wait, table_range,
 };
 use rand::RngExt;
 
@@ -16,6 +16,7 @@ use crate::bank::balance;
 use crate::chaos::{NODES, gateway, under_faults};
 use crate::cluster::{Cluster, Setup, TABLE, create_tablet, run, run_setup};
 use crate::early_release::entries;
+use crate::kv::read_at;
 use crate::transactions::begin;
 
 /// A table's number from 1, and a row's.
@@ -64,12 +65,11 @@ async fn transfer(node: &Arc<Node>, from: Account, to: Account) -> Result<Commit
 
 /// All balances in one snapshot.
 async fn balances(node: &Node) -> Result<Vec<u64>, TxnError> {
-    let (at, mut rows) = (ReadAt::Exact(node.clock().now().latest), Vec::new());
+    let (at, mut balances) = (ReadAt::Exact(node.clock().now().latest), Vec::new());
     for key in accounts().map(key) {
-        let tablets = node.tablets(&meridian_storage::KeyRange::point(key.clone())).await?;
-        rows.extend(node.get(tablets[0].id, vec![key], at).await?.1);
+        balances.extend(read_at(node, key, at).await?.as_deref().map(balance));
     }
-    Ok(rows.into_iter().flatten().map(|row: Row| balance(&row.value)).collect())
+    Ok(balances)
 }
 
 #[test]
