@@ -55,6 +55,8 @@ pub struct Host {
     /// groups, such as a split, holds it exclusively.
     applying: Arc<RwLock<()>>,
     replicas: Arc<Replicas>,
+    /// Held by [`Self::shutdown`] until all replicas have stopped.
+    stopping: tokio::sync::Mutex<()>,
     leases: Arc<NodeLeases>,
     /// Keeps the periodic tasks running.
     _heartbeats: Arc<Heartbeats>,
@@ -133,6 +135,7 @@ impl Host {
             timing,
             applying: Arc::default(),
             replicas,
+            stopping: tokio::sync::Mutex::default(),
             leases,
             _heartbeats: heartbeats,
             watchdog,
@@ -277,6 +280,9 @@ impl Host {
         if let Some(replica) = replica {
             replica.retire(group_is_over);
             replica.instance.shutdown().await;
+        } else {
+            // A shutdown may have taken the replica, which appends to its log until Raft has stopped.
+            drop(self.stopping.lock().await);
         }
     }
 
@@ -292,6 +298,7 @@ impl Host {
 
     /// Stops every replica, at a shutdown or after a simulated crash.
     pub async fn shutdown(&self) {
+        let _stopping = self.stopping.lock().await;
         // A concurrent `close` that no longer finds its replica relies on a closed applier.
         let replicas = {
             let mut open = lock(&self.replicas);

@@ -146,6 +146,19 @@ fn a_closed_replica_does_not_apply_the_entries_that_were_waiting() {
     close_while_an_entry_waits(true);
 }
 
+#[test]
+fn closing_during_a_shutdown_waits_until_raft_has_stopped() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        let (host, leader, _) = &nodes[0];
+        let close = async {
+            host.close(GROUP, false).await;
+            assert!(leader.instance.stop_reason().is_some());
+        };
+        futures::future::join(host.shutdown(), close).await;
+    });
+}
+
 fn close_while_an_entry_waits(is_shut_down: bool) {
     World::run_virtual(1, CostModel::default(), move |world| async move {
         let nodes = two_nodes(&world).await;
