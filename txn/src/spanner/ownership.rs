@@ -101,9 +101,7 @@ impl Ownership {
         let claims = lock(&self.0);
         let held = claims.all.iter().filter_map(|(id, claim)| Some((*id, &claim.held.as_ref()?.0)));
         let own = held.clone().filter(|(id, _)| *id == tablet).map(|(_, range)| range.clone());
-        held.filter(|(id, _)| *id != tablet).fold(own.collect(), |parts: Vec<_>, (_, other)| {
-            parts.iter().flat_map(|part| part.without(other)).collect()
-        })
+        subtract(own.collect(), held.filter(|(id, _)| *id != tablet).map(|(_, other)| other))
     }
 
     /// Claims `range` for a replica that is about to be created or to receive a Raft snapshot.
@@ -161,13 +159,13 @@ fn own(
     range: &KeyRange,
     generation: Generation,
 ) -> Vec<KeyRange> {
-    let mut parts = vec![range.clone()];
-    for (ahead, of) in claims.values().filter_map(|claim| claim.held.as_ref()) {
-        if *of > generation {
-            parts = parts.iter().flat_map(|part| part.without(ahead)).collect();
-        }
-    }
-    parts
+    let held = claims.values().filter_map(|claim| claim.held.as_ref());
+    subtract(vec![range.clone()], held.filter(|(_, of)| *of > generation).map(|(ahead, _)| ahead))
+}
+
+/// What remains of `parts` outside all of `others`.
+fn subtract<'a>(parts: Vec<KeyRange>, others: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
+    others.fold(parts, |parts, other| parts.iter().flat_map(|part| part.without(other)).collect())
 }
 
 fn free(
