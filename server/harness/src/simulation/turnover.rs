@@ -21,6 +21,10 @@ const STREAM: u64 = 0x7475_726e_6f76_6572;
 
 /// How long one change may take, beyond the outages of its plan.
 const PATIENCE: Duration = Duration::from_secs(180);
+
+/// A move takes about 25ε. The usual patience covers one, but a node's removal may have to wait for an
+/// earlier move, and needs several rounds of its own.
+const EPSILONS_OF_MOVES: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The most voters that a simulated operator asks for.
@@ -110,7 +114,8 @@ impl Turnover {
         let mut done = Vec::new();
         for change in changes {
             sim.events.log(&sim.env, || format!("{} ({change:?})", change.name()));
-            let give_up = sim.env.moment().plus(sim.database.patience(PATIENCE));
+            let moves = EPSILONS_OF_MOVES * sim.database.largest_epsilon;
+            let give_up = sim.env.moment().plus(sim.database.patience(PATIENCE + moves));
             loop {
                 match change.attempt(sim).await {
                     Ok(true) => break done.push(change.name()),
