@@ -53,6 +53,7 @@ mod api;
 mod calvin;
 mod compat;
 pub mod convergence;
+mod detached;
 pub mod failpoints;
 mod gateway;
 mod node;

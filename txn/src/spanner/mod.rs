@@ -128,7 +128,7 @@ pub(crate) async fn start(
     node.registry().register(publisher::SERVICE, Arc::new(ClosedService(weak())));
     node.spanner().replicas.open_stored(&node).await?;
     if system.voters.contains(&node.id()) {
-        node.spanner().replicas.open(&node, &system, false).await?;
+        node.spanner().replicas.open(&node, &system).await?;
     }
     node.spawn_vital("the tablet event handler", reconfiguration::follow_events(weak(), occurred));
     node.spawn_vital("the transaction resolver", recovery::resolve_transactions(weak()));

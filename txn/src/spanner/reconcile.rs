@@ -33,7 +33,7 @@ pub(super) async fn follow_map(node: &Arc<Node>, listed: &BTreeSet<TabletId>) ->
     for descriptor in node.tablet_map.all().iter() {
         let here = descriptor.replicas().any(|replica| replica == node.id());
         if here && !node.open_tablets().contains_key(&descriptor.id) {
-            match node.spanner().replicas.open(node, descriptor, false).await {
+            match node.spanner().replicas.open(node, descriptor).await {
                 Ok(()) => {
                     tracing::info!(node = %node.id(), tablet = %descriptor.id, "opened a replica");
                 }

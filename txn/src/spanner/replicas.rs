@@ -1,11 +1,15 @@
 //! The replicas of tablets on this node: opening, bootstrapping and removing them.
+//!
+//! Opening and removing must not be canceled halfway. That would leave stored state or a claim on
+//! keys without an open replica, and only an open replica is ever removed. Requests therefore use
+//! [`Replicas::open_detached`]; the other methods are for tasks that run until the node stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use meridian_replication::{Generation, TabletDescriptor};
 use meridian_storage::{KeyRange, TabletId, WriteBatch};
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::ownership::Ownership;
@@ -15,6 +19,7 @@ use super::tablet::{
     Event, Tablet, TabletMachine, creation, is_stored, removal, stored_tablets, wanted_record,
 };
 use crate::api::{Result, TxnError};
+use crate::detached;
 use crate::gateway::Node;
 use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
@@ -24,7 +29,7 @@ pub(super) struct Replicas {
     /// Copied on write, because periodic tasks iterate over it.
     tablets: Mutex<Arc<BTreeMap<TabletId, Tablet>>>,
     /// Held while a replica is opened or removed.
-    opening: tokio::sync::Mutex<()>,
+    opening: Arc<tokio::sync::Mutex<()>>,
     ownership: Arc<Ownership>,
     /// Where the replicas' state machines report splits and other changes.
     events: UnboundedSender<Event>,
@@ -58,7 +63,7 @@ impl Replicas {
             self.ownership.hold(descriptor.id, Some(descriptor));
         }
         for descriptor in &stored {
-            match self.open(node, descriptor, false).await {
+            match self.open(node, descriptor).await {
                 Err(_) if self.ownership.is_over(descriptor.id) => {}
                 opened => opened?,
             }
@@ -68,25 +73,44 @@ impl Replicas {
 
     /// Opens this node's replica of a tablet, unless it is already open. If no replica is stored, a
     /// founding member of the tablet creates the initial state, and any other node's replica waits
-    /// for a Raft snapshot. If `lead` is set, the replica starts an election.
-    pub(super) async fn open(
+    /// for a Raft snapshot.
+    pub(super) async fn open(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<()> {
+        let _one_at_a_time = self.opening.lock().await;
+        self.ensure_open(node, descriptor).await.map(drop)
+    }
+
+    /// Like [`Self::open`], for a request that may be canceled. If `lead` is set, the replica starts an election.
+    pub(super) async fn open_detached(
         &self,
-        node: &Node,
-        descriptor: &TabletDescriptor,
+        node: Arc<Node>,
+        descriptor: TabletDescriptor,
         lead: bool,
     ) -> Result<()> {
-        let _one_at_a_time = self.opening.lock().await;
-        let tablet = match self.get(descriptor.id) {
-            Ok(tablet) => {
-                record_wanted(node, &tablet, descriptor.generation).await?;
-                tablet
+        // Lock first, so that repeated requests do not pile up tasks while the disk stalls.
+        let one_at_a_time = Arc::clone(&self.opening).lock_owned().await;
+        let (env, tablet) = (Arc::clone(node.env()), descriptor.id);
+        let work = async move {
+            let _one_at_a_time = one_at_a_time;
+            let opened = node.spanner().replicas.ensure_open(&node, &descriptor).await?;
+            if lead {
+                opened.replica().campaign().await;
             }
-            Err(_) => self.open_replica(node, descriptor, None, Timestamp::MIN).await?,
+            Ok(())
         };
-        if lead {
-            tablet.replica().campaign().await;
+        if mutants::is("opening-canceled") {
+            return work.await;
         }
-        Ok(())
+        let stopped = || TxnError::Unavailable { tablet, reason: "the node has stopped".into() };
+        detached::run(&env, work).await.ok_or_else(stopped)?
+    }
+
+    /// The caller holds `opening`.
+    async fn ensure_open(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<Tablet> {
+        let Ok(tablet) = self.get(descriptor.id) else {
+            return self.open_replica(node, descriptor, None, Timestamp::MIN).await;
+        };
+        record_wanted(node, &tablet, descriptor.generation).await?;
+        Ok(tablet)
     }
 
     /// Opens the replica of a tablet that was just split from a local one.

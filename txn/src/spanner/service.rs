@@ -155,7 +155,7 @@ async fn serve_administration(node: &Node, request: Request) -> Result<Bytes> {
     let run = |tablet, command| async move { commands::run(&node.tablet(tablet)?, command).await };
     Ok(match request {
         Request::Ensure { descriptor, lead } => {
-            answer(node.spanner().replicas.open(node, &descriptor, lead).await)
+            answer(node.spanner().replicas.open_detached(node.this()?, descriptor, lead).await)
         }
         Request::Confirm { tablet } => answer(node.tablet(tablet)?.confirm().await),
         Request::Describe { tablet } => answer(node.tablet(tablet)?.describe().await),

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_storage::{NodeId, TabletId};
+use meridian_replication::TabletDescriptor;
+use meridian_storage::{KeyType, NodeId, Order, TabletId};
 use meridian_truetime::EnvironmentExt;
 use meridian_txn::{Node, PlacementChange, TxnError, table_range};
 
 use crate::checks::settle;
-use crate::cluster::{Cluster, Setup, key, run_setup};
+use crate::cluster::{Cluster, Setup, TABLE, key, run_setup};
 use crate::kv::{put, scan};
 
 fn on(nodes: u64, seed: u64) -> Setup {
@@ -376,6 +377,30 @@ fn a_replica_that_slept_through_a_merge_takes_part_again() {
             });
         }
     }
+}
+
+#[test]
+fn a_canceled_request_leaves_no_stored_replica_closed() {
+    let sync = Duration::from_millis(10);
+    let mut canceled = 0;
+    for syncs in 1..5 {
+        canceled += run_setup(Setup { sync, ..on(3, 1) }, |cluster| async move {
+            let (node, root_key) = (cluster.node(1), vec![(KeyType::Int, Order::Asc)]);
+            let id = node.new_tablet_id().await.expect("an id");
+            let new = node.new_tablet(id, table_range(TABLE), root_key, PlacementChange::default());
+            // The other replicas are opened before the leader's.
+            let leader = NodeId::new(2);
+            let new = TabletDescriptor { preferred_leader: leader, ..new.expect("can be placed") };
+            let timeout = sync * syncs - sync / 2;
+            let outcome = node.env().timeout(timeout, node.ensure_tablet(&new)).await;
+            node.env().sleep(sync * 20).await;
+            // Only an open replica is ever removed.
+            let open = node.replicas().expect("readable");
+            assert!(open.iter().any(|it| it.descriptor.id == id), "canceled after {timeout:?}");
+            u32::from(outcome.is_err())
+        });
+    }
+    assert!(canceled >= 2, "{canceled}");
 }
 
 /// The directory may know that a tablet is gone before the node has opened all that its disk has.

@@ -165,6 +165,9 @@ const ALL: &[Mutant] = &[
         300,
     )
     .under(Kind::Tablets),
+    mutant("opening-canceled", "a canceled request leaves a replica half opened", CommitWait, 200)
+        .with_workload("tables")
+        .under(Kind::Pauses),
     mutant("no-recheck", "a row that has changed is not computed again", CommitWait, 100)
         .at(ReadCommitted)
         .with_workload("moves")

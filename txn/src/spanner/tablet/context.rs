@@ -1,21 +1,21 @@
 //! The resources that all components of a tablet's replica share.
 
-use std::future::Future;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use meridian_replication::{Replica, Uncertainty};
 use meridian_storage::{DataStore, NodeId, TabletId};
-use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
-use tokio::sync::{oneshot, watch};
+use meridian_truetime::{Env, Timestamp, TrueTime};
+use tokio::sync::watch;
 
 use super::machine::TabletMachine;
 use crate::api::{CommitProtocol, LockPolicy, Result, TxnError};
+use crate::detached;
 use crate::gateway::deadlock::registry::WaitRegistry;
 use crate::gateway::{Node, rpc};
 use crate::spanner::timestamp_policy::policies::Policies;
 use crate::tablets::autosplit::load::Meter;
-use crate::waits::{self, Span};
+use crate::waits::Span;
 
 /// A replica's Raft group, state machine, storage and clock. It outlives the replica's terms as leader.
 #[derive(Debug)]
@@ -95,10 +95,7 @@ impl TabletContext {
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let (done, outcome) = oneshot::channel();
-        self.env.spawn(waits::inherit(async move {
-            let _ = done.send(work.await);
-        }));
-        outcome.await.map_err(|_| TxnError::Unknown { reason: "the leader has stopped".into() })?
+        let outcome = detached::run(&self.env, work).await;
+        outcome.ok_or_else(|| TxnError::Unknown { reason: "the leader has stopped".into() })?
     }
 }
