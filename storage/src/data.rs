@@ -152,7 +152,7 @@ impl DataStore {
         file: OpenFile,
         disk: Arc<dyn Disk>,
     ) -> Result<Self, StorageError> {
-        let spools = SpoolSpace::open(Arc::clone(&disk))?;
+        let spools = SpoolSpace::open(Arc::clone(&disk), file.pages.health().clone())?;
         let scratch = ScratchSpace::open(disk)?;
         let file = Arc::new(DataFile::new(file, FLUSH_BYTES)?);
         let writer = Writer::start(env, "data writer", FlushSink(Arc::clone(&file)))?;

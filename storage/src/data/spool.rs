@@ -11,6 +11,7 @@ use meridian_truetime::threads::blocking;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
+use crate::health::Health;
 
 /// A node has at most this many spool files at a time.
 const MAX_FILES: usize = 32;
@@ -24,7 +25,10 @@ fn name(slot: usize) -> String {
 
 /// The spool files of one disk.
 #[derive(Debug)]
-pub(super) struct SpoolSpace(Mutex<Files>);
+pub(super) struct SpoolSpace {
+    files: Mutex<Files>,
+    health: Health,
+}
 
 #[derive(Debug)]
 struct Files {
@@ -35,13 +39,14 @@ struct Files {
 
 impl SpoolSpace {
     /// Removes the files that a crash has left.
-    pub(super) fn open(disk: Arc<dyn Disk>) -> Result<Arc<Self>, StorageError> {
+    pub(super) fn open(disk: Arc<dyn Disk>, health: Health) -> Result<Arc<Self>, StorageError> {
         for name in (0..MAX_FILES).map(name) {
             if disk.exists(&name)? {
                 disk.remove(&name)?;
             }
         }
-        Ok(Arc::new(Self(Mutex::new(Files { disk: Some(disk), open: BTreeMap::new() }))))
+        let files = Mutex::new(Files { disk: Some(disk), open: BTreeMap::new() });
+        Ok(Arc::new(Self { files, health }))
     }
 
     /// Closes all files and gives up the disk, as a crash would.
@@ -59,7 +64,7 @@ impl SpoolSpace {
     }
 
     fn lock(&self) -> MutexGuard<'_, Files> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,6 +83,22 @@ impl SpoolFile {
             let files = self.space.lock();
             let file = files.open.get(&self.slot).ok_or(StorageError::Closed)?;
             work(&**file).map_err(|error| StorageError::io(&name(self.slot), error))
+        })
+    }
+
+    fn read(&self, offset: u64, length: usize, checksum: u32) -> Result<Bytes, StorageError> {
+        let read = self.access(|file| {
+            let mut bytes = vec![0; length];
+            file.read(offset, &mut bytes)?;
+            match crc32fast::hash(&bytes) == checksum {
+                true => Ok(bytes.into()),
+                false => Err(io::Error::other("a chunk has a wrong checksum")),
+            }
+        });
+        read.inspect_err(|error| {
+            if !matches!(error, StorageError::Closed) {
+                self.space.health.report_failure(error);
+            }
         })
     }
 }
@@ -141,18 +162,12 @@ impl Spool {
         Ok(())
     }
 
-    /// Reads the chunks in order.
+    /// Reads the chunks in order. An error is a [failure](Health::failure) of the storage, because Raft cannot
+    /// continue without a snapshot that it has accepted.
     pub fn into_chunks(self) -> impl Iterator<Item = Result<Bytes, StorageError>> + Send {
         self.chunks.into_iter().map(|chunk| match chunk {
             Chunk::InMemory(bytes) => Ok(bytes),
-            Chunk::OnDisk { file, offset, length, checksum } => file.access(|file| {
-                let mut bytes = vec![0; length];
-                file.read(offset, &mut bytes)?;
-                match crc32fast::hash(&bytes) == checksum {
-                    true => Ok(bytes.into()),
-                    false => Err(io::Error::other("a chunk has a wrong checksum")),
-                }
-            }),
+            Chunk::OnDisk { file, offset, length, checksum } => file.read(offset, length, checksum),
         })
     }
 }

@@ -553,3 +553,27 @@ fn a_spool_keeps_large_transfers_on_disk_until_it_is_dropped() {
         assert_eq!(disk.used(), before);
     });
 }
+
+#[test]
+fn a_spool_that_cannot_be_read_back_is_a_failure_of_the_storage() {
+    let faults: [fn(&SimulatedDisk); 2] = [
+        |disk| disk.set_faults(DiskFaults { fail_reads: true, ..DiskFaults::default() }),
+        |disk| disk.damage("spool.0", |bytes| bytes[0] ^= 1),
+    ];
+    for fault in faults {
+        in_virtual_time(|env, disk| async move {
+            let storage = open_on(&env, &disk).expect("new");
+            let (mut spool, chunk) = (storage.data.spool(), Bytes::from(vec![0; 1 << 20]));
+            spool.push(chunk.clone()).expect("no fault");
+            disk.set_faults(DiskFaults { fail_writes: true, ..DiskFaults::default() });
+            assert!(spool.clone().push(chunk).is_err());
+            assert!(storage.health().failure().is_none(), "only the transfer has failed");
+
+            disk.set_faults(DiskFaults::default());
+            fault(&disk);
+            assert!(spool.into_chunks().all(|chunk| chunk.is_err()));
+            assert!(storage.health().failure().is_some());
+            assert!(storage.health().damage().is_none(), "the node needs no rebuild");
+        });
+    }
+}
