@@ -24,7 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(180);
 
 /// A move takes about 25ε. The usual patience covers one, but a node's removal may have to wait for an
 /// earlier move, and needs several rounds of its own.
-const EPSILONS_OF_MOVES: u32 = 60;
+const EPSILONS_OF_REMOVAL: u32 = 30;
+
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The most voters that a simulated operator asks for.
@@ -114,7 +115,10 @@ impl Turnover {
         let mut done = Vec::new();
         for change in changes {
             sim.events.log(&sim.env, || format!("{} ({change:?})", change.name()));
-            let moves = EPSILONS_OF_MOVES * sim.database.largest_epsilon;
+            let moves = match change {
+                Self::Decommission { .. } => EPSILONS_OF_REMOVAL * sim.database.largest_epsilon,
+                _ => Duration::ZERO,
+            };
             let give_up = sim.env.moment().plus(sim.database.patience(PATIENCE + moves));
             loop {
                 match change.attempt(sim).await {
