@@ -41,7 +41,7 @@ def table(results: dict[str, dict[str, list[Sample]]]) -> str:
                 name,
                 _figure(rate),
                 f"{(max(rates[name]) - min(rates[name])) / rate:.0%}" if rate else "",
-                f"**{rate / baseline:.2f}**" if baseline and name not in BASELINES else "",
+                f"**{_figure(rate / baseline)}**" if baseline and name not in BASELINES else "",
                 _figure(median(tails)) if tails else "",
                 _figure(median(it.cpu_ms for it in samples)),
                 f"{max(it.memory_bytes for it in samples) / 1e6:,.0f}",
