@@ -14,7 +14,7 @@ use meridian_txn::{Age, CommitProtocol, Mode, Node, SplitOptions, TxnError, Wait
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::chaos::{NODES, gateway, under_faults};
+use crate::chaos::{NODES, gateway, under_faults, with_enough_work};
 use crate::cluster::{Cluster, Setup, TABLE, key, run_setup};
 use crate::kv::scan;
 
@@ -245,12 +245,14 @@ fn expect_external_consistency(counts: &Counts) {
 #[ignore = "long: .ci/full runs it"]
 fn money_is_moved_and_never_made() {
     seeds::run("bank::money_is_moved_and_never_made", 0..2, |seed| {
-        let (hash, counts) = history(seed, 20);
-        let Counts { committed, conflicts, unknown, refused, read, .. } = counts;
-        assert!(committed > 10 && read > 3, "{counts:?}");
-        format!(
-            "{committed} committed, {conflicts} conflicts, {unknown} unknown, {refused} refused, \
-             {read} read, trace {hash:016x}"
-        )
+        with_enough_work(20, |seconds| {
+            let (hash, counts) = history(seed, seconds);
+            let Counts { committed, conflicts, unknown, refused, read, .. } = counts;
+            let summary = format!(
+                "{committed} committed, {conflicts} conflicts, {unknown} unknown, {refused} refused, \
+                 {read} read, trace {hash:016x}"
+            );
+            (committed > 10 && read > 3, summary)
+        })
     });
 }

@@ -216,6 +216,22 @@ pub async fn under_faults(
     settle(cluster).await;
 }
 
+/// Runs a history of `seconds`, and returns its summary. `run` also says whether the clients completed
+/// enough work for the checks to mean something.
+///
+/// A few cut links can make all clients wait for timeouts during most of a short history. A second
+/// history, four times as long, must then complete that work.
+pub fn with_enough_work(seconds: u64, run: impl Fn(u64) -> (bool, String)) -> String {
+    let (is_enough, short) = run(seconds);
+    if is_enough {
+        return short;
+    }
+    let (is_enough, long) = run(4 * seconds);
+    let summary = format!("{short}; in a longer history {long}");
+    assert!(is_enough, "too little work: {summary}");
+    summary
+}
+
 async fn restart_all(cluster: &Arc<Cluster>) {
     let running = cluster.running();
     for number in 1..=NODES {
@@ -314,8 +330,9 @@ fn history(seed: u64, seconds: u64) -> (u64, u64, u64) {
 #[ignore = "long: .ci/full runs it"]
 fn tablets_change_under_faults_and_nothing_is_lost() {
     seeds::run("chaos::tablets_change_under_faults_and_nothing_is_lost", 0..2, |seed| {
-        let (hash, writes, reads) = history(seed, 30);
-        assert!(writes > 50 && reads > 5, "{writes} writes, {reads} reads");
-        format!("{writes} writes, {reads} reads, trace {hash:016x}")
+        with_enough_work(30, |seconds| {
+            let (hash, writes, reads) = history(seed, seconds);
+            (writes > 50 && reads > 5, format!("{writes} writes, {reads} reads, trace {hash:016x}"))
+        })
     });
 }

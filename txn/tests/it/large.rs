@@ -19,7 +19,7 @@ use meridian_txn::{
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::chaos::{NODES, gateway, under_faults};
+use crate::chaos::{NODES, gateway, under_faults, with_enough_work};
 use crate::checks::settle;
 use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
 use crate::kv::{scan, scan_at};
@@ -228,13 +228,17 @@ fn history(seed: u64, until: Duration, pause: Duration) -> (u64, Known) {
 #[ignore = "long: .ci/full runs it"]
 fn large_transactions_are_there_whole_or_not_at_all() {
     seeds::run("large::large_transactions_are_there_whole_or_not_at_all", 0..2, |seed| {
-        let (hash, known) = history(seed, Duration::from_secs(20), Duration::from_millis(2_500));
-        let (committed, reads) = (known.acknowledged.len(), known.reads);
-        let (unknown, canceled) = (known.unknown.len(), known.canceled.len());
-        assert!(committed > 3 && reads > 3, "{known:?}");
-        format!(
-            "{committed} committed, {canceled} not, {unknown} unknown, {reads} reads, trace {hash:016x}"
-        )
+        with_enough_work(20, |seconds| {
+            let (hash, known) =
+                history(seed, Duration::from_secs(seconds), Duration::from_millis(2_500));
+            let (committed, reads) = (known.acknowledged.len(), known.reads);
+            let (unknown, canceled) = (known.unknown.len(), known.canceled.len());
+            let summary = format!(
+                "{committed} committed, {canceled} not, {unknown} unknown, {reads} reads, \
+                 trace {hash:016x}"
+            );
+            (committed > 3 && reads > 3, summary)
+        })
     });
 }
 

@@ -17,7 +17,7 @@ use meridian_txn::{CommitProtocol, Mode, Node, ReadAt, TxnError, Wait};
 use rand::RngExt;
 
 use crate::bank::setup;
-use crate::chaos::{NODES, gateway, under_faults};
+use crate::chaos::{NODES, gateway, under_faults, with_enough_work};
 use crate::cluster::{Cluster, Setup, key, run_setup};
 use crate::kv::read_at;
 
@@ -172,9 +172,10 @@ fn history((setup, protocol): (Setup, CommitProtocol), seconds: u64) -> (usize, 
 #[ignore = "long: .ci/full runs it"]
 fn transactions_without_sql_have_an_order() {
     seeds::run("lists::transactions_without_sql_have_an_order", 0..2, |seed| {
-        let (happened, hash) = history(setup(seed), 20);
-        assert!(happened > 10, "{happened} transactions");
-        format!("{happened} transactions, trace {hash:016x}")
+        with_enough_work(20, |seconds| {
+            let (happened, hash) = history(setup(seed), seconds);
+            (happened > 10, format!("{happened} transactions, trace {hash:016x}"))
+        })
     });
 }
 
@@ -184,9 +185,10 @@ fn sequenced_transactions_have_an_order() {
     seeds::run("lists::sequenced_transactions_have_an_order", 0..2, |seed| {
         let epoch =
             Some(Duration::from_millis([5, 20, 50][usize::try_from(seed % 3).expect("small")]));
-        let setup = Setup { epoch, ..setup(seed).0 };
-        let (happened, hash) = history((setup, CommitProtocol::Calvin), 20);
-        assert!(happened > 10, "{happened} transactions");
-        format!("{happened} transactions, trace {hash:016x}")
+        with_enough_work(20, |seconds| {
+            let setup = Setup { epoch, ..setup(seed).0 };
+            let (happened, hash) = history((setup, CommitProtocol::Calvin), seconds);
+            (happened > 10, format!("{happened} transactions, trace {hash:016x}"))
+        })
     });
 }

@@ -14,7 +14,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::bank::{self, ACCOUNTS, TOTAL, account, transfers};
-use crate::chaos::{NODES, gateway, under_faults};
+use crate::chaos::{NODES, gateway, under_faults, with_enough_work};
 use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
 use crate::kv::{put, scan_at};
 
@@ -564,15 +564,17 @@ fn a_timestamp_shows_the_same_wherever_and_whenever_it_is_read() {
         "stale::a_timestamp_shows_the_same_wherever_and_whenever_it_is_read",
         0..2,
         |seed| {
-            let (hash, committed, seen) = history(seed, 12);
-            let Seen { whole, at_replicas, too_fresh, too_old, elsewhere, rows } = seen;
-            let counts = format!(
-                "{committed} committed; {whole} reads of all, {at_replicas} at replicas, {} timestamps; \
-             {too_fresh} too fresh, {too_old} too old, {elsewhere} elsewhere",
-                rows.len()
-            );
-            assert!(committed > 10 && whole > 30 && at_replicas > 200, "{counts}");
-            format!("{counts}, trace {hash:016x}")
+            with_enough_work(12, |seconds| {
+                let (hash, committed, seen) = history(seed, seconds);
+                let Seen { whole, at_replicas, too_fresh, too_old, elsewhere, rows } = seen;
+                let summary = format!(
+                    "{committed} committed; {whole} reads of all, {at_replicas} at replicas, \
+                     {} timestamps; {too_fresh} too fresh, {too_old} too old, \
+                     {elsewhere} elsewhere, trace {hash:016x}",
+                    rows.len()
+                );
+                (committed > 10 && whole > 30 && at_replicas > 200, summary)
+            })
         },
     );
 }
