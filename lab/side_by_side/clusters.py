@@ -36,6 +36,7 @@ class Cluster:
     port: int
     pids: list[int]
     user: str = ""
+    is_meridian: bool = False
 
     @property
     def url(self) -> str:
@@ -127,7 +128,7 @@ def meridian(
     login = {"PGPASSWORD": password, "PGSSLROOTCERT": str(folder / "ca.crt")} if tls else {}
     commands = [[str(binary), "start", "--config", f"node{n}.toml"] for n in NODES]
     with _processes(folder, commands) as pids, _environment(login):
-        cluster = Cluster(port, pids, "admin" if tls else "meridian")
+        cluster = Cluster(port, pids, "admin" if tls else "meridian", is_meridian=True)
         _wait_until(lambda: run("psql", "-X", cluster.url, "-c", "SELECT 1"), folder)
         yield cluster
 

@@ -11,6 +11,8 @@ from pathlib import Path
 from clusters import BenchmarkError, Cluster, run
 
 KEYS = 100_000
+# Meridian's balancer moves a leader after it has seen 5 s of requests, and acts every 2 s.
+TPCC_WARM_UP_SECONDS = 10
 
 
 @dataclass(frozen=True)
@@ -124,6 +126,13 @@ class Workloads:
         size = f"--warehouses={self.options.warehouses}"
         run(self.options.binary, "workload", "tpcc", "init", "--url", cluster.url, size)
         run("psql", "-X", cluster.url, "-c", "ANALYZE")
+        if cluster.is_meridian:
+            # The loader pins the warehouses to the regions in turn, for terminals in each region.
+            # Here all terminals connect to one node, so the balancer chooses the leaders.
+            unpin = "SELECT meridian.place('warehouse', leader_region => NULL)"
+            run("psql", "-X", cluster.url, "-c", unpin)
+        warm_up = Workloads(replace(self.options, seconds=TPCC_WARM_UP_SECONDS))
+        warm_up.tpcc()(cluster)
 
     def tpcc(self, *extra: str) -> Driver:
         def drive(cluster: Cluster) -> Throughput:
