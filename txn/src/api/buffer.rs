@@ -29,9 +29,6 @@ pub struct WriteBuffer {
     /// The approximate size of the undo log in bytes.
     undo_size: usize,
     spilled: Option<SpillWriter>,
-    /// A range known to contain no spilled change. Writes in it skip the lookup in the scratch
-    /// file, which helps when keys are written in ascending order.
-    gap: Option<KeyRange>,
     /// Set if the scratch file has failed. The changes are then incomplete, and cannot be read or
     /// committed.
     failure: Option<TxnError>,
@@ -76,7 +73,7 @@ impl WriteBuffer {
         if let Some(spilled) = &mut self.spilled {
             let changes = Arc::unwrap_or_clone(std::mem::take(&mut self.changes));
             self.failure = self.failure.take().or(spilled.write(changes.into_values()).err());
-            (self.size, self.gap) = (0, None);
+            self.size = 0;
         }
         self.failure.clone().map_or(Ok(()), Err)
     }
@@ -90,14 +87,8 @@ impl WriteBuffer {
     /// Looks up a key's change in the scratch file. Returns `None` if a change in memory supersedes
     /// it. A read error also gives `None`, and is recorded in `self.failure`.
     fn spilled_change(&mut self, key: &[u8]) -> Option<Mutation> {
-        let spilled = &self.spilled.as_ref()?.spilled;
-        let is_in_gap = self.gap.as_ref().is_some_and(|gap| gap.contains(key));
-        if is_in_gap || !spilled.keys.may_contain(key) || self.recent(key).is_some() {
-            return None;
-        }
-        let next = spilled.first_from(key).map_err(|error| self.failure = Some(error)).ok()?;
-        self.gap = Some(KeyRange::new(key, next.as_ref().map(|next| next.key().to_vec())));
-        next.filter(|next| next.key() == key)
+        let writer = self.spilled.as_ref().filter(|_| self.recent(key).is_none())?;
+        writer.spilled.get(key).map_err(|error| self.failure = Some(error)).ok()?
     }
 
     /// About how many bytes the changes in memory take.
@@ -139,7 +130,7 @@ impl WriteBuffer {
         let Some(spilled) = self.spilled.as_mut().filter(|_| is_direct) else {
             return rows.into_iter().try_for_each(|(key, value)| self.insert(key, value));
         };
-        (self.count, self.gap) = (self.count + rows.len() as u64, None);
+        self.count += rows.len() as u64;
         self.failure = self.failure.take().or(spilled.write_run(rows).err());
         Ok(())
     }
@@ -153,10 +144,7 @@ impl WriteBuffer {
         rows.len() >= LONG_RUN
             && rows.is_sorted_by(|(one, _), (next, _)| one < next)
             && changes_within(&self.changes, &span).next().is_none()
-            && writer
-                .spilled
-                .first_from(first)
-                .is_ok_and(|next| next.is_none_or(|it| !span.contains(it.key())))
+            && writer.spilled.has_change_between(first, last) == Ok(false)
     }
 
     /// Adds or replaces a row. A buffered insert stays an insert, so the commit still checks that

@@ -3,12 +3,12 @@
 //! An entry of the file is a *block* of changes in key order, and has the key of its last change.
 //! Blocks do not overlap. Changes that fall between the existing blocks, as those of a bulk load do,
 //! fill large blocks. Any other change is a block by itself, and first divides the block that it falls
-//! into. A discarded change leaves a tombstone.
+//! into. A discarded change leaves a tombstone, so a search never goes beyond the keys that it asks for:
+//! after a rollback to a savepoint, it could pass any number of tombstones before the next block.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, Scratch, WriteBatch};
 use meridian_truetime::Timestamp;
 use serde_bytes::Bytes;
@@ -71,44 +71,53 @@ fn decode_block(mut block: &[u8], range: &KeyRange, most: usize) -> Result<Vec<M
     Ok(changes)
 }
 
+/// The first key of each block that has several changes, by its last key.
+#[derive(Clone, Debug, Default)]
+struct LargeBlocks(OrdMap<Vec<u8>, Vec<u8>>);
+
+impl LargeBlocks {
+    /// The last key of the block that spans `key`, if there is one.
+    fn spanning(&self, key: &[u8]) -> Option<&[u8]> {
+        let (last, first) = self.0.get_next(key)?;
+        (first.as_slice() <= key).then_some(last)
+    }
+}
+
 /// The changes in a scratch file at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Spilled {
     /// Declared before `file`, so that it is dropped first.
     view: DataSnapshot,
     file: Arc<Scratch>,
-    pub(super) keys: KeyFilter,
+    large_blocks: LargeBlocks,
+    keys: KeyFilter,
     /// How many bytes of spilled changes one read may load into memory.
     pub(super) read_limit: usize,
 }
 
 impl Spilled {
-    /// Passes the key and contents of the first block that ends at or after `key` to `read`.
-    fn block_from<T>(
-        &self,
-        key: &[u8],
-        mut read: impl FnMut(&[u8], &[u8]) -> T,
-    ) -> Result<Option<T>> {
-        let (rest, mut found) = (KeyRange::new(key, None), None);
-        self.view.scan(&rest, Timestamp::MAX, Direction::Forward)?.visit(&mut |last, block| {
-            found = Some(read(last, block));
-            false
-        })?;
-        Ok(found)
+    /// The entries of the file that may hold changes of a range. The last block may end after the range.
+    fn blocks_of(&self, range: &KeyRange) -> KeyRange {
+        let last = range.end.as_ref().and_then(|end| self.large_blocks.spanning(end));
+        let end = last.map_or_else(|| range.end.clone(), |last| KeyRange::point(last).end);
+        KeyRange::new(range.start.clone(), end)
     }
 
-    /// The first change at or after a key.
-    pub(super) fn first_from(&self, key: &[u8]) -> Result<Option<Mutation>> {
-        let first =
-            self.block_from(key, |_, block| decode_block(block, &KeyRange::new(key, None), 1));
-        Ok(first?.transpose()?.and_then(|mut changes| changes.pop()))
+    /// Whether the key of any change lies between `first` and `last`, inclusive.
+    pub(super) fn has_change_between(&self, first: &[u8], last: &[u8]) -> Result<bool> {
+        let range = KeyRange::new(first, KeyRange::point(last).end);
+        Ok(self.scan(&range, Direction::Forward)?.next().transpose()?.is_some())
     }
 
+    /// The change of a key.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Mutation>> {
         if !self.keys.may_contain(key) {
             return Ok(None);
         }
-        Ok(self.first_from(key)?.filter(|change| change.key() == key))
+        let entry = self.large_blocks.spanning(key).unwrap_or(key);
+        let block = self.view.get(entry, Timestamp::MAX)?.and_then(|it| it.value);
+        let first = decode_block(&block.unwrap_or_default(), &KeyRange::new(key, None), 1)?.pop();
+        Ok(first.filter(|change| change.key() == key))
     }
 
     /// The changes of a range, in one direction.
@@ -117,11 +126,7 @@ impl Spilled {
         range: &KeyRange,
         direction: Direction,
     ) -> Result<impl Iterator<Item = Result<Mutation>> + Send + use<>> {
-        // The block with the last changes of the range may end behind it.
-        let end =
-            range.end.as_ref().map(|end| self.block_from(end, |last, _| KeyRange::point(last).end));
-        let blocks = KeyRange::new(range.start.clone(), end.transpose()?.flatten().flatten());
-        let range = range.clone();
+        let (blocks, range) = (self.blocks_of(range), range.clone());
         Ok(self.view.scan(&blocks, Timestamp::MAX, direction)?.flat_map(move |block| {
             let decoded = block
                 .map_err(TxnError::from)
@@ -142,8 +147,8 @@ impl Spilled {
 #[derive(Debug)]
 pub(super) struct SpillWriter {
     pub(super) spilled: Spilled,
-    /// The first key of each block that has several changes, by its last key.
-    large_blocks: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Includes the batch that is being prepared, unlike those of `spilled`.
+    large_blocks: LargeBlocks,
     /// The size of all changes that were written, including those that were replaced.
     pub(super) bytes: usize,
 }
@@ -151,8 +156,15 @@ pub(super) struct SpillWriter {
 impl SpillWriter {
     pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self> {
         let (view, keys) = (file.write(WriteBatch::new())?, KeyFilter::new(read_limit / 16));
-        let spilled = Spilled { view, file: Arc::new(file), keys, read_limit };
-        Ok(Self { spilled, large_blocks: BTreeMap::new(), bytes: 0 })
+        let (file, large_blocks) = (Arc::new(file), LargeBlocks::default());
+        let spilled = Spilled { view, file, large_blocks: large_blocks.clone(), keys, read_limit };
+        Ok(Self { spilled, large_blocks, bytes: 0 })
+    }
+
+    fn write_batch(&mut self, batch: WriteBatch) -> Result<()> {
+        self.spilled.view = self.spilled.file.write(batch)?;
+        self.spilled.large_blocks = self.large_blocks.clone();
+        Ok(())
     }
 
     /// Stores changes that are in key order, and replaces earlier ones of the same keys.
@@ -185,7 +197,7 @@ impl SpillWriter {
                 group.clear();
                 batch_bytes += bytes;
             }
-            self.spilled.view = self.spilled.file.write(batch)?;
+            self.write_batch(batch)?;
             self.bytes += batch_bytes;
         }
         Ok(())
@@ -195,8 +207,8 @@ impl SpillWriter {
     fn put_group(&mut self, batch: &mut WriteBatch, group: &[Mutation]) -> Result<()> {
         if let [first, .., last] = group {
             self.divide_block_at(batch, first.key())?;
-            if self.spilled.first_from(first.key())?.is_none_or(|next| next.key() > last.key()) {
-                self.large_blocks.insert(last.key().to_vec(), first.key().to_vec());
+            if !self.spilled.has_change_between(first.key(), last.key())? {
+                self.large_blocks.0.insert(last.key().to_vec(), first.key().to_vec());
                 return put_block(batch, group);
             }
         }
@@ -209,13 +221,8 @@ impl SpillWriter {
 
     /// If a large block spans `key`, makes each of its changes a block by itself.
     fn divide_block_at(&mut self, batch: &mut WriteBatch, key: &[u8]) -> Result<()> {
-        let next =
-            self.large_blocks.range::<[u8], _>((Bound::Included(key), Bound::Unbounded)).next();
-        let Some((last, _)) = next.filter(|(_, first)| first.as_slice() <= key) else {
-            return Ok(());
-        };
-        let last = last.clone();
-        self.large_blocks.remove(&last);
+        let Some(last) = self.large_blocks.spanning(key).map(<[u8]>::to_vec) else { return Ok(()) };
+        self.large_blocks.0.remove(&last);
         let block = self.spilled.view.get(&last, Timestamp::MAX)?.and_then(|it| it.value);
         let block = block.ok_or_else(|| malformed("it is missing"))?;
         let changes = decode_block(&block, &KeyRange::all(), usize::MAX)?;
@@ -227,13 +234,14 @@ impl SpillWriter {
         let mut batch = WriteBatch::new();
         self.divide_block_at(&mut batch, key)?;
         batch.put(key, Timestamp::MIN, None);
-        self.spilled.view = self.spilled.file.write(batch)?;
-        Ok(())
+        self.write_batch(batch)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use meridian_storage::{SimulatedDisk, Storage, StorageOptions};
     use meridian_truetime::{CostModel, World};
     use proptest::prelude::*;
@@ -272,6 +280,20 @@ mod tests {
             writer.write((0..2_000).step_by(2).map(put)).expect("written");
             let needs_search = |key: &u32| writer.spilled.keys.may_contain(&key.to_be_bytes());
             assert!((1_000..1_010).contains(&(0..2_000).filter(needs_search).count()));
+        });
+    }
+
+    #[test]
+    fn a_search_passes_only_the_tombstones_of_its_own_keys() {
+        with_writer(|mut writer| {
+            let key = u32::to_be_bytes;
+            let put = |k| Mutation::Put { key: key(k).into(), value: Vec::new() };
+            writer.write((0..500).map(put)).expect("written");
+            (0..500).try_for_each(|k| writer.discard(&key(k))).expect("written");
+            let spilled = &writer.spilled;
+            let blocks = spilled.blocks_of(&KeyRange::new(key(10), Some(key(13).into())));
+            assert_eq!(spilled.view.versions(&blocks).expect("readable").count(), 3);
+            assert_eq!(spilled.get(&key(10)), Ok(None));
         });
     }
 

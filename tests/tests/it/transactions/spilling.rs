@@ -52,6 +52,21 @@ fn spilled_writes_are_read_changed_rolled_back_and_committed() {
 }
 
 #[test]
+fn spilled_rows_are_copied_again_after_a_rollback_to_a_savepoint() {
+    const ROWS: u64 = 12_000;
+    with_little_memory(|mut client| async move {
+        let row = |k| format!("{k}\t{}\n", "x".repeat(200));
+        ok(&mut client, "SET meridian.max_transaction_size = '16MB'").await;
+        ok(&mut client, "BEGIN; INSERT INTO t VALUES (-1, 'x'); SAVEPOINT s").await;
+        client.copy("COPY t FROM STDIN", (0..ROWS).map(row).collect()).await.expect("copied");
+        ok(&mut client, "ROLLBACK TO s").await;
+        client.copy("COPY t FROM STDIN", (0..ROWS).rev().map(row).collect()).await.expect("copied");
+        ok(&mut client, "COMMIT").await;
+        assert_eq!(number(&mut client, "SELECT count(*) FROM t").await, ROWS + 1);
+    });
+}
+
+#[test]
 fn a_primary_key_is_added_to_a_table_that_does_not_fit_in_memory() {
     with_little_memory(|mut client| async move {
         ok(&mut client, "CREATE TABLE heap (k int, v text)").await;
