@@ -142,6 +142,11 @@ impl Changes {
         all.filter(|(_, change)| change.is_addition()).map(|(key, _)| key)
     }
 
+    /// Whether it adds an entry to a unique index.
+    pub(super) fn adds_unique_entry(&self) -> bool {
+        self.entries.values().any(Change::is_addition)
+    }
+
     /// Whether there is something at a key when all is done, if the statement says.
     pub(super) fn holds(&self, relation: &TableInfo, key: &[u8]) -> Option<bool> {
         let change = match relation.index {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use meridian_sql_catalog::codec;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
-use meridian_txn::TxnError;
+use meridian_txn::{Mode, TxnError};
 
 use super::copy_from::CopiedRows;
 use super::violations::duplicate;
-use super::work::{Work, Written};
+use super::work::{LOOKUPS, Work, Written};
 use crate::bind::Unbound;
 use crate::context::{StatementContext, TableUse};
 use crate::error_mapping::{QueryError, Staleness, depends_on_rows};
@@ -36,7 +37,7 @@ pub(crate) async fn run(
     statement: &Unbound<'_>,
     parameters: &Parameters,
 ) -> Result<Reply, SqlError> {
-    let Written { count, returned } =
+    let Written { count, returned, .. } =
         write(context, &Invocation { statement: *statement, parameters, copied: None }).await?;
     let tag = Some(statement.verb()).filter(|it| *it != "INSERT").unwrap_or("INSERT 0");
     Ok(Reply::Written { tag, count, returned })
@@ -98,7 +99,7 @@ pub(super) async fn run_alone(
         age = Some(txn.age());
         context.apply_isolation(txn.as_ref()).await;
         let outcome = match attempt(context, &txn, call, true).await {
-            Ok(written) => commit(context, &txn).await?.map(|()| written),
+            Ok(written) => commit(context, &txn, &written.new_keys).await?.map(|()| written),
             Err(error) => {
                 txn.roll_back();
                 context.leave_own_block();
@@ -128,6 +129,7 @@ pub(super) async fn run_alone(
 async fn commit(
     context: &mut StatementContext,
     txn: &Arc<dyn Transaction>,
+    new_keys: &[Vec<u8>],
 ) -> Result<Result<(), QueryError>, SqlError> {
     if context.in_block() {
         // A user function has made it a block, which may have deferred constraints.
@@ -136,6 +138,8 @@ async fn commit(
     }
     match context.commit_txn(txn).await? {
         Err(TxnError::DuplicateKey { key }) => {
+            let earlier = Box::pin(earlier_duplicate(context, new_keys, &key)).await;
+            let key = earlier.unwrap_or(key);
             let error = context.redact(duplicate(&context.catalog(), &key));
             if !context.has_leaders() {
                 // Calvin has validated the lookups before it found the key.
@@ -145,6 +149,35 @@ async fn commit(
         }
         committed => Ok(committed.map_err(QueryError::from)),
     }
+}
+
+/// Looks for a violation of a constraint that PostgreSQL checks before the one of `found`. The tablets
+/// check their keys at the same time, so the commit reports whichever duplicate it hears of first.
+async fn earlier_duplicate(
+    context: &StatementContext,
+    new_keys: &[Vec<u8>],
+    found: &[u8],
+) -> Option<Vec<u8>> {
+    let catalog = context.catalog();
+    let relation = |key: &[u8]| codec::table_of(&catalog, key).map(|it| it.id);
+    let earlier = new_keys.iter().take_while(|key| relation(key) != relation(found));
+    let earlier: Vec<_> = earlier.cloned().collect();
+    if earlier.is_empty() {
+        return None;
+    }
+    let (txn, mut first) = (context.begin_alone(None), None);
+    for keys in earlier.chunks(LOOKUPS) {
+        // If the read fails, `found` is still a violation to report.
+        let Ok(rows) = txn.get(keys.to_vec(), Mode::Shared, context.lock_wait()).await else {
+            break;
+        };
+        first = rows.into_iter().flatten().next();
+        if first.is_some() {
+            break;
+        }
+    }
+    txn.roll_back();
+    first.map(|row| row.key)
 }
 
 /// Reports the end of a statement to EXPLAIN ANALYZE, if it is watching.

@@ -73,6 +73,8 @@ pub(super) struct Written {
     /// Rows, as the command tag counts them.
     pub(super) count: u64,
     pub(super) returned: Option<(Shape, RowSet)>,
+    /// The keys whose uniqueness the commit checks, if several constraints could be violated.
+    pub(super) new_keys: Vec<Vec<u8>>,
 }
 
 impl<'w> Work<'w> {
@@ -132,7 +134,7 @@ impl<'w> Work<'w> {
                     let (shape, rows) = Box::pin(self.queries().collect(query, &supplies)).await?;
                     // Batches give all values exactly the types of their columns.
                     let rows = RowSet::of(&shape.schema, rows.into_batches()?);
-                    Written { count: 0, returned: Some((shape, rows)) }
+                    Written { returned: Some((shape, rows)), ..Written::default() }
                 }
                 BoundKind::Write(write) => {
                     TableWriter::new(self, write, &mut supplies)?.run(copied).await?

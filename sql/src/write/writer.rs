@@ -216,6 +216,9 @@ impl<'w> TableWriter<'w> {
         if commits_at_once && !work.commits_at_once() {
             check_new(work, &changes).await?;
         }
+        if work.commits_at_once() && changes.adds_unique_entry() {
+            self.written.new_keys.extend(new_keys(work, &changes));
+        }
         if work.is_staged {
             let mut staged = work.staged();
             staged.rows.extend(changes.row_keys().cloned());
@@ -343,11 +346,16 @@ async fn check_keys(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryE
     Ok(())
 }
 
-/// Checks that the added rows are new, and their entries in unique indexes.
-async fn check_new(work: &Work<'_>, changes: &Changes) -> Result<(), QueryError> {
+/// The keys that must not exist yet: those of the added rows, and then their entries in unique indexes.
+fn new_keys(work: &Work<'_>, changes: &Changes) -> Vec<Vec<u8>> {
     let table = |id| work.scope.snapshot.table_by_id(id);
     let is_numbered = |id| table(id).is_some_and(|table| table.shown() < table.columns.len());
-    let added: Vec<_> = changes.must_be_free(is_numbered).cloned().collect();
+    changes.must_be_free(is_numbered).cloned().collect()
+}
+
+/// Checks that the added rows are new, and their entries in unique indexes.
+async fn check_new(work: &Work<'_>, changes: &Changes) -> Result<(), QueryError> {
+    let added = new_keys(work, changes);
     for keys in added.chunks(LOOKUPS) {
         if let Some(row) = work.get(keys, Mode::Update).await?.into_iter().flatten().next() {
             return Err(duplicate(&work.scope.snapshot, &row.key).into());

@@ -88,7 +88,9 @@ pub async fn compare(
 
 fn compare_errors(statement: &Statement, found: &Outcome, right: &Outcome) -> Verdict {
     if code(found) == code(right) {
-        return Verdict::Same;
+        let is_other =
+            inserts_one_row(statement) && names_primary_key(right) && !names_primary_key(found);
+        return if is_other { Verdict::Different("constraint") } else { Verdict::Same };
     }
     if is_documented(statement, found, right) {
         return Verdict::Undecided;
@@ -113,6 +115,18 @@ fn compare_errors(statement: &Statement, found: &Outcome, right: &Outcome) -> Ve
         return Verdict::Undecided;
     }
     Verdict::Different("SQLSTATE")
+}
+
+fn inserts_one_row(Statement { text, .. }: &Statement) -> bool {
+    text.starts_with("INSERT ")
+        && text.contains(") VALUES (")
+        && !text.contains("), (")
+        && !text.contains(" ON CONFLICT ")
+}
+
+/// Whether an error is about a primary key, which is checked before a row's other unique constraints.
+fn names_primary_key(outcome: &Outcome) -> bool {
+    outcome.error.iter().any(|(code, message)| code == "23505" && message.ends_with("_pkey\""))
 }
 
 /// Whether the compatibility page lists the reason why only one server fails.

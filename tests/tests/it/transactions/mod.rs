@@ -1,6 +1,7 @@
 //! Transactions through SQL, over tablets in several regions: in virtual time, and over the wire.
 
 mod direct_load;
+mod duplicates;
 mod interleavings;
 mod locks;
 mod reading;
