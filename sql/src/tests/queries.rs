@@ -135,6 +135,22 @@ fn who_is_cut_off_goes_on_from_there() {
     });
 }
 
+#[test]
+fn a_transaction_whose_read_is_cut_off_can_be_retried() {
+    with_bench(|mut b| async move {
+        b.ok("create table t (k int primary key, v int)").await;
+        b.ok("insert into t select k, k from generate_series(1, 2500) k").await;
+        b.ok("begin; delete from t where k = 2").await;
+        b.tablets.cuts.store(1, Ordering::Relaxed);
+        let cut_off = b.run("select * from t").await;
+        assert!(cut_off.contains("ERROR 40001"), "{cut_off}");
+        b.ok("rollback").await;
+        b.tablets.cuts.store(1, Ordering::Relaxed);
+        assert_eq!(b.ok("delete from t where v > 1").await, "DELETE 2499");
+        assert_eq!(b.tablets.cuts.load(Ordering::Relaxed), 0);
+    });
+}
+
 /// Runs a test on a thread with the stack that the server's have.
 pub(super) fn with_stack(test: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(STACK).spawn(test);

@@ -414,12 +414,19 @@ impl Opening {
     }
 
     /// The rows of a part. If the reading node fails, another continues at the same timestamp. That
-    /// is impossible under locks, which are lost too, and is not done beside a transaction.
+    /// is impossible under locks, which are lost too, and is not done beside a transaction. Such a
+    /// transaction gets a conflict, so that it is retried.
     fn followed(self, part: Part, reads: &Reads, read: FragmentRead, lost: u32) -> Batches {
         let reads = match reads {
             Reads::At(_) => Reads::At(ReadAt::Exact(read.at)),
             Reads::Stale(at) => Reads::Stale(*at),
-            Reads::Under(_) | Reads::Beside(..) => return read.batches.map_err(external).boxed(),
+            Reads::Under(_) | Reads::Beside(..) => {
+                let as_conflict = |error| match error {
+                    ReadError::CutOff { .. } => ReadError::Txn(TxnError::Conflict),
+                    error => error,
+                };
+                return read.batches.map_err(as_conflict).map_err(external).boxed();
+            }
         };
         let batches = read.batches.flat_map(move |batch| match batch {
             Err(ReadError::CutOff { left: Some(left), .. }) if lost < ATTEMPTS => {
