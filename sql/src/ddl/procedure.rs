@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::store::procedure::{row_key, to_row};
-use meridian_sql_catalog::{Argument, DeclaredType, ProcedureInfo, Signature};
+use meridian_sql_catalog::{Argument, DeclaredType, PUBLIC, ProcedureInfo, Signature};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Mode, NewArgument, NewProcedure};
 use meridian_sql_types::{Notice, SqlError, SqlState};
@@ -35,6 +35,7 @@ pub(super) async fn create(
             "a procedure's parameter of a row type is not supported",
         ));
     }
+    warn_about_schema(context, &new.name, &procedure.name);
     let replaced = lock(context, &*txn, &procedure.name).await?;
     if replaced && !new.or_replace {
         let message =
@@ -61,6 +62,23 @@ pub(super) async fn create(
     let name = procedure.name.clone();
     context.change_catalog(|changes| changes.change_procedure(&name, Some(procedure)));
     Ok(Outcome::Done { tag: "CREATE PROCEDURE".to_owned() })
+}
+
+/// Warns if `search_path` would put the procedure into a schema other than `public`. This is not an
+/// error, because programs may rely on creating and calling procedures under any path.
+fn warn_about_schema(context: &mut StatementContext, given: &ast::ObjectName, name: &str) {
+    let current = {
+        let scope = context.scope();
+        let path = &scope.search_path[usize::from(scope.temporary_schema().is_some())..];
+        path.iter().find(|schema| scope.relations.has_schema(schema)).cloned()
+    };
+    if let Some(schema) = current.filter(|schema| given.0.len() == 1 && schema != PUBLIC) {
+        let message =
+            format!("procedure \"{name}\" is placed in schema \"public\", not \"{schema}\"");
+        let detail =
+            "All procedures of a database share one set of names, whatever the search_path.";
+        context.notice(Notice::warning(message).detail(detail));
+    }
 }
 
 pub(super) async fn drop(

@@ -129,3 +129,22 @@ fn a_table_that_another_gateway_made_anew_is_found() {
         assert_eq!(run(&mut other, "insert into t values ('z')").await, gone(13));
     });
 }
+
+#[test]
+fn create_procedure_warns_if_it_ignores_the_search_path() {
+    with_bench(|mut b| async move {
+        b.ok("create schema app").await;
+        for (path, name, warns) in [
+            ("app", "p", true),
+            ("app, public", "p", true),
+            ("app", "public.p", false),
+            ("missing, public, app", "p", false),
+        ] {
+            b.ok(&format!("set search_path = {path}")).await;
+            let sql =
+                format!("create or replace procedure {name}() language plpgsql as 'begin end'");
+            let answer = b.ok(&sql).await;
+            assert_eq!(answer.contains("WARNING 01000"), warns, "{path}, {name}: {answer}");
+        }
+    });
+}
