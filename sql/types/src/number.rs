@@ -248,12 +248,15 @@ fn write_float<F: Float>(value: F, out: &mut BytesMut) {
     // Writing into a fixed buffer of 32 bytes fits 17 digits, sign, point and exponent.
     let _ = write!(text, "{value:e}");
     let (mut digits, mut exponent) = text.split();
-    if may_be_tied(value, digits.as_slice()) {
+    if may_be_tied(value, digits.as_slice(), exponent) {
         // Halfway between two numbers of so many digits Rust goes up, PostgreSQL to the even one.
         let precision = digits.len - 1;
         let mut rounded = Scientific::default();
         let _ = write!(rounded, "{value:.precision$e}");
-        (digits, exponent) = rounded.split();
+        // Below a power of two the next float is half as far, so the even number may be nearer to it.
+        if rounded.reads_as(value) {
+            (digits, exponent) = rounded.split();
+        }
     }
     if is_midpoint(value, digits.as_slice(), exponent) {
         // PostgreSQL never prints a number halfway between two floats, lest another reader round
@@ -261,9 +264,8 @@ fn write_float<F: Float>(value: F, out: &mut BytesMut) {
         for precision in digits.len..F::DIGITS {
             let mut longer = Scientific::default();
             let _ = write!(longer, "{value:.precision$e}");
-            let same = longer.as_str().parse::<F>().is_ok_and(|read| read == value);
             (digits, exponent) = longer.split();
-            if same && !is_midpoint(value, digits.as_slice(), exponent) {
+            if longer.reads_as(value) && !is_midpoint(value, digits.as_slice(), exponent) {
                 break;
             }
         }
@@ -300,13 +302,14 @@ fn write_digits<F: Float>(negative: bool, digits: &[u8], exponent: i32, out: &mu
     }
 }
 
-/// Whether the last of the shortest digits may have been rounded up from a 5 that ends the number:
-/// it is odd, and the number has few enough binary digits behind the point to end there.
-fn may_be_tied<F: Float>(value: F, digits: &[u8]) -> bool {
+/// Whether the last of the shortest digits may have been rounded up from a 5 that ends the number.
+///
+/// A number that ends with a 5 in the place of 10^p is an odd multiple of 2^p.
+fn may_be_tied<F: Float>(value: F, digits: &[u8], exponent: i32) -> bool {
     let (significand, binary) = value.parts();
     let twos = i32::try_from(significand.trailing_zeros()).unwrap_or_default();
-    let most = i32::try_from(F::DIGITS).unwrap_or_default();
-    digits.last().is_some_and(|digit| digit % 2 == 1) && binary + twos >= -most
+    let next_place = exponent - i32::try_from(digits.len()).unwrap_or_default();
+    digits.last().is_some_and(|digit| digit % 2 == 1) && binary + twos == next_place
 }
 
 /// Whether the decimal number lies exactly between `value` and one of its neighbours.
@@ -375,6 +378,10 @@ impl Scientific {
         std::str::from_utf8(&self.bytes[..self.len]).unwrap_or_default()
     }
 
+    fn reads_as<F: Float>(&self, value: F) -> bool {
+        self.as_str().parse::<F>().is_ok_and(|read| read == value)
+    }
+
     fn is_negative(&self) -> bool {
         self.bytes[0] == b'-'
     }
@@ -426,6 +433,27 @@ mod tests {
         assert_eq!(float8(f64::MIN_POSITIVE), "2.2250738585072014e-308");
         assert_eq!(float8(f64::MAX), "1.7976931348623157e+308");
         assert_eq!(float4(f32::MIN_POSITIVE), "1.1754944e-38");
+    }
+
+    #[test]
+    fn a_tie_after_leading_zeros_is_rounded_to_even() {
+        assert_eq!(float4(5.0 / 2048.0), "0.0024414062");
+        assert_eq!(float8(2_f64.powi(-25)), "2.9802322387695312e-08");
+        // The even digit would read back as the next smaller float.
+        assert_eq!(float8(2_f64.powi(-24)), "5.960464477539063e-08");
+    }
+
+    /// Random bits almost never form a power of two, whose neighbours are at different distances.
+    #[test]
+    fn every_power_of_two_reads_back() {
+        let doubles = std::iter::successors(Some(f64::from_bits(1)), |it| Some(it * 2.0));
+        for value in doubles.take_while(|it| it.is_finite()) {
+            assert_eq!(parse_float8(&float8(value)), Ok(value));
+        }
+        let reals = std::iter::successors(Some(f32::from_bits(1)), |it| Some(it * 2.0));
+        for value in reals.take_while(|it| it.is_finite()) {
+            assert_eq!(parse_float4(&float4(value)), Ok(value));
+        }
     }
 
     proptest! {
