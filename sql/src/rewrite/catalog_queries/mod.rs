@@ -42,6 +42,14 @@ pub fn rewrite_query(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// Rewrites the syntax that DataFusion lacks in an expression outside of a query.
+pub(super) fn rewrite_syntax(expr: &mut Expr) {
+    let _: ControlFlow<()> = visit_expressions_mut(expr, |expr| {
+        syntax(expr);
+        ControlFlow::Continue(())
+    });
+}
+
 /// Rewrites the casts to object id types in an expression that stands alone. A constant id needs
 /// no catalog, and stays.
 pub(crate) fn rewrite_casts(expr: &mut Expr) {
@@ -109,43 +117,51 @@ impl VisitorMut for Dialect {
                     *expr = arrays::array_of(query).unwrap_or_else(|| arrays::array_of_any(query));
                 }
             }
-            Expr::Identifier(name)
-                // Reserved in PostgreSQL, but to the parser just a name.
-                if name.quote_style.is_none()
-                    && matches!(fold(name).as_str(), "current_schema" | "current_role")
-                => {
-                    *expr = build::call(&fold(name), vec![]);
-                }
             Expr::BinaryOp { left, op, right } => binary(left, op, right),
-            Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => {
-                if let Some(list) = build::list_literal(right) {
-                    *expr = Expr::InList { expr: left.clone(), list, negated: false };
-                }
-            }
-            Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => {
-                if let Some(list) = build::list_literal(right) {
-                    *expr = Expr::InList { expr: left.clone(), list, negated: true };
-                }
-            }
-            Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
-                // DataFusion knows the backslash only.
-                if let Some(escape) = escape_char.take_if(|escape| !is_backslash(escape)) {
-                    let args = vec![build::take(pattern), *escape];
-                    **pattern = build::call("like_escape", args);
-                }
-            }
-            Expr::Collate { expr: inner, collation } if is_by_bytes(collation) => {
-                *expr = build::take(inner);
-            }
             Expr::Cast { .. } => cast(expr),
             Expr::Subquery(query) => {
                 if let Some(rewritten) = subqueries::decorrelate(query) {
                     *expr = rewritten;
                 }
             }
-            _ => {}
+            _ => syntax(expr),
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// The rules for syntax that DataFusion lacks. They apply inside and outside of queries.
+fn syntax(expr: &mut Expr) {
+    match expr {
+        Expr::Identifier(name)
+            // Reserved in PostgreSQL, but to the parser just a name.
+            if name.quote_style.is_none()
+                && matches!(fold(name).as_str(), "current_schema" | "current_role")
+            => {
+                *expr = build::call(&fold(name), vec![]);
+            }
+        Expr::BinaryOp { op, .. } => unqualify_operator(op),
+        Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => {
+            if let Some(list) = build::list_literal(right) {
+                *expr = Expr::InList { expr: left.clone(), list, negated: false };
+            }
+        }
+        Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => {
+            if let Some(list) = build::list_literal(right) {
+                *expr = Expr::InList { expr: left.clone(), list, negated: true };
+            }
+        }
+        Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
+            // DataFusion knows the backslash only.
+            if let Some(escape) = escape_char.take_if(|escape| !is_backslash(escape)) {
+                let args = vec![build::take(pattern), *escape];
+                **pattern = build::call("like_escape", args);
+            }
+        }
+        Expr::Collate { expr: inner, collation } if is_by_bytes(collation) => {
+            *expr = build::take(inner);
+        }
+        _ => {}
     }
 }
 
@@ -159,7 +175,7 @@ fn is_by_bytes(collation: &ObjectName) -> bool {
     matches!(name.as_deref(), Some("default" | "C" | "c" | "POSIX" | "posix" | "ucs_basic"))
 }
 
-fn binary(left: &mut Expr, op: &mut BinaryOperator, right: &mut Expr) {
+fn unqualify_operator(op: &mut BinaryOperator) {
     if let BinaryOperator::PGCustomBinaryOperator(name) = op
         && let [schema, symbol] = name.as_slice()
         && schema.eq_ignore_ascii_case("pg_catalog")
@@ -167,6 +183,10 @@ fn binary(left: &mut Expr, op: &mut BinaryOperator, right: &mut Expr) {
     {
         *op = known;
     }
+}
+
+fn binary(left: &mut Expr, op: &mut BinaryOperator, right: &mut Expr) {
+    unqualify_operator(op);
     match op {
         BinaryOperator::StringConcat => {
             show_name(left);

@@ -31,6 +31,7 @@ use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::{WalkMut, visit_expressions};
 use meridian_sql_types::SqlError;
 
+use super::catalog_queries;
 use super::output_names::{
     beside, name_branches, name_inner_columns, name_outer_columns, name_value,
 };
@@ -54,6 +55,7 @@ pub(crate) fn rewrite_tables(query: &mut Query) {
 /// The same for an expression that stands alone.
 pub(crate) fn rewrite_expression(expression: &mut Expr) {
     let _: ControlFlow<SqlError> = expression.walk_mut(&mut Expressions);
+    catalog_queries::rewrite_syntax(expression);
     numbers::typed(expression);
 }
 
