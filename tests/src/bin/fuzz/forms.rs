@@ -37,7 +37,7 @@ const SYNTAX: &[(Kind, &str)] = &[
          trim(leading $text from $text); overlay($text placing $text from $int); \
          repeat($text, 2); repeat($text, -1); $text::varchar(2); ($texts)[$int]; $any::text; \
          to_char($timestamp, 'YYYY-MM-DD HH24:MI'); to_char($numeric, 'FM990.00'); to_char($real, '99990.000'); \
-         'a'\n'b'; \
+         'a'\n'b'::text; \
          encode($bytea, 'hex'); format('%s %L', $any, $text); $jsonb ->> 'a'",
     ),
     (
