@@ -137,6 +137,11 @@ fn is_documented(statement: &Statement, found: &Outcome, right: &Outcome) -> boo
         (_, "0A000") | ("", "42883") => true,
         // Such a comparison does not stop the statement, which can then fail on its data.
         (_, "42883") if is_data_fault(found) => true,
+        // An ambiguous sort key means the merged column of its name.
+        ("", "42702") => {
+            right.error.iter().any(|error| error.1.starts_with("ORDER BY "))
+                && (calls(" USING (") || calls(" NATURAL "))
+        }
         ("22003", _) => {
             found.error.iter().any(|error| error.1.contains("overflows numeric format"))
         }
