@@ -60,6 +60,8 @@ const SYNTAX: &[(Kind, &str)] = &[
          $text < ANY ($texts); $char = ANY (ARRAY['a ', 'b']); nullif($char, $text) IS NULL; \
          $text SIMILAR TO '\\d+'; $int IN (((SELECT 1)) * $int, $int); \
          $int NOT IN ((VALUES (2)), $int); $int IN (((SELECT 1) LIMIT 1), $int); \
+         $int = ANY ('{1,2}'); $text <> ALL ('{a,b}'); $text OPERATOR(pg_catalog.~) '^a'; \
+         ($text) COLLATE \"C\" < $text; \
          $numeric::int = $int; $bigint::float8 > $float8",
     ),
     ("date", "$date + 1; to_date('2024-02-29', 'YYYY-MM-DD')"),
