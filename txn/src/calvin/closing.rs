@@ -2,7 +2,7 @@
 //! (transactions and maintenance tasks) to them. Execution cannot pass an epoch until every
 //! sequencer has closed it, and an idle sequencer closes epochs only on request.
 
-use std::sync::Weak;
+use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
 use meridian_truetime::{EnvironmentExt, Timestamp};
@@ -72,13 +72,63 @@ fn request_all(node: &Node, epoch: Timestamp, but: Option<usize>) {
     }
 }
 
+/// Asks one sequencer to close its epochs up to `epoch`. Does not wait for it. If the request is
+/// lost, the task that waits for the epoch repeats it.
 fn request(node: &Node, index: usize, epoch: Timestamp) {
     let Ok(sender) = node.this() else { return };
-    node.env().spawn(async move {
-        // If the request is lost, the task that waits for the epoch repeats it.
+    node.env().spawn(async move { deliver(&sender, index, epoch).await });
+}
+
+/// Sends a request to the sequencer's leader. Only one request at a time searches for that leader
+/// and retries; otherwise repeated requests would accumulate during an outage.
+async fn deliver(node: &Node, index: usize, epoch: Timestamp) {
+    let Some(sequencer) = node.calvin().sequencers.get(index) else { return };
+    let search = &sequencer.close_search;
+    // Waiting for the running request would cost a round trip, so try the known leader once.
+    if search.is_running()
+        && let Some(leader) = sequencer.replica.live_leader()
+    {
+        let group = group_id(index);
+        let close = Request::Sequencer { group, ask: SequencerRequest::Close(epoch) };
+        if ask::<Timestamp>(node, leader, group, close, Effect::Repeatable).await.is_ok() {
+            return;
+        }
+    }
+    let mut next = search.start_or_merge(epoch);
+    while let Some(epoch) = next {
         let _ =
-            ask_sequencer(&sender, index, SequencerRequest::Close(epoch), Effect::Repeatable).await;
-    });
+            ask_sequencer(node, index, SequencerRequest::Close(epoch), Effect::Repeatable).await;
+        next = search.finish(epoch);
+    }
+}
+
+/// The request to close an epoch that is searching for one sequencer's leader. Holds the latest
+/// wanted epoch, or `None` if no search is running. Closing an epoch closes all earlier ones, so
+/// the latest can stand for all merged requests.
+#[derive(Debug, Default)]
+pub(super) struct CloseSearch(Mutex<Option<Timestamp>>);
+
+impl CloseSearch {
+    fn is_running(&self) -> bool {
+        lock(&self.0).is_some()
+    }
+
+    /// Returns `epoch` if the caller must send it. If a search is running, leaves `epoch` to that
+    /// search and returns `None`.
+    fn start_or_merge(&self, epoch: Timestamp) -> Option<Timestamp> {
+        let mut wanted = lock(&self.0);
+        let starts = wanted.is_none();
+        *wanted = wanted.max(Some(epoch));
+        starts.then_some(epoch)
+    }
+
+    /// Ends the search, unless a later epoch than `sent` was merged into it. In that case, returns
+    /// that epoch for the caller to send next.
+    fn finish(&self, sent: Timestamp) -> Option<Timestamp> {
+        let mut wanted = lock(&self.0);
+        *wanted = wanted.filter(|wanted| *wanted > sent);
+        *wanted
+    }
 }
 
 /// Returns a sequencer's epochs later than the timestamp `after`, for a peer that cannot reach that
@@ -132,4 +182,23 @@ pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration
         let _ = node.env().timeout(pause, shown).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_sends_the_latest_merged_epoch_before_it_ends() {
+        let (search, at) = (CloseSearch::default(), Timestamp::from_micros);
+        assert_eq!(search.start_or_merge(at(20)), Some(at(20)));
+        for epoch in [10, 40, 30] {
+            assert_eq!(search.start_or_merge(at(epoch)), None);
+        }
+        assert_eq!(search.finish(at(20)), Some(at(40)));
+        assert!(search.is_running());
+        assert_eq!(search.finish(at(40)), None);
+        // The request may have been lost, so the same epoch starts a new search.
+        assert_eq!(search.start_or_merge(at(40)), Some(at(40)));
+    }
 }

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 
 use super::calendar::Calendar;
+use super::closing::CloseSearch;
 use super::epochs::Epochs;
 use super::input::Input;
 use super::input_log::{Entry, Log};
@@ -45,6 +46,7 @@ pub(super) struct Sequencer {
     pub(super) replica: Replica,
     pub(super) log: Arc<Log>,
     pub(super) inbox: UnboundedSender<LeaderMessage>,
+    pub(super) close_search: CloseSearch,
 }
 
 impl Sequencer {

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::calendar::{Calendar, CalvinOptions};
 use super::catalog::FencedCatalog;
+use super::closing::CloseSearch;
 use super::engine::{SequencedCommit, SequencerMaintenance, SnapshotReads, Validation};
 use super::events::EXECUTOR;
 use super::executor::Executor;
@@ -149,7 +150,8 @@ async fn open(
         let replica = host.open(descriptor.id, Arc::clone(&log) as Arc<_>, None).await;
         let (inbox, messages) = mpsc::unbounded_channel();
         let replica = replica.map_err(internal)?;
-        let sequencer = Arc::new(Sequencer { wanted: Mutex::new(descriptor), replica, log, inbox });
+        let (wanted, close_search) = (Mutex::new(descriptor), CloseSearch::default());
+        let sequencer = Arc::new(Sequencer { wanted, replica, log, inbox, close_search });
         sequencers.push(Arc::clone(&sequencer));
         let (env, clock, others) = (Arc::clone(env), Arc::clone(clock), others.clone());
         drivers.push((Driver { index, env, clock, calendar, sequencer, others }, messages));

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_storage::KeyRange;
+use futures::future::{TryFutureExt, join, join_all};
+use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::{
-    CommitProtocol, Mode, Node, Transaction, TxnError, Wait, convergence, failpoints,
+    CommitProtocol, Mode, Node, ReadAt, Transaction, TxnError, Wait, convergence, failpoints,
 };
 
 use crate::cluster::{Cluster, Setup, key, run_setup};
@@ -85,7 +86,7 @@ fn what_was_read_must_be_so_still() {
         b.get(both, Mode::Shared, Wait::Forever).await.expect("read");
         a.put(key(1), b"a".to_vec());
         b.put(key(2), b"b".to_vec());
-        let ended = futures::future::join(a.commit(), b.commit()).await;
+        let ended = join(a.commit(), b.commit()).await;
         let ended = [ended.0, ended.1];
         assert_eq!(ended.iter().filter(|end| end.is_ok()).count(), 1, "{ended:?}");
         assert!(ended.contains(&Err(TxnError::Conflict)), "{ended:?}");
@@ -101,7 +102,7 @@ fn what_was_read_must_be_so_still() {
         let [a, b] = [&here, &there].map(begin);
         a.insert(key(9), b"a".to_vec()).expect("new");
         b.insert(key(9), b"b".to_vec()).expect("new");
-        let ended = futures::future::join(a.commit(), b.commit()).await;
+        let ended = join(a.commit(), b.commit()).await;
         let exists = Err(TxnError::DuplicateKey { key: key(9) });
         assert!((ended.0 == exists) != (ended.1 == exists), "{ended:?}");
         equal(&cluster).await;
@@ -246,7 +247,7 @@ fn a_large_transaction_goes_in_pieces_and_happens_at_once_or_not_at_all() {
             node.env().sleep(Duration::from_millis(40)).await;
             cluster.crash(5, 7).await;
         };
-        futures::future::join(large(ROWS).commit(), crashes).await.0.expect("committed");
+        join(large(ROWS).commit(), crashes).await.0.expect("committed");
         cluster.restart(5).await;
         equal(&cluster).await;
         assert_eq!([1, 2, 3, 4, 5, 6].map(rows), [ROWS / 2; 6]);
@@ -281,7 +282,7 @@ fn partitions_agree_on_each_transaction() {
         b.get(vec![key(11)], Mode::Shared, Wait::Forever).await.expect("read");
         a.put(key(11), b"a".to_vec());
         b.put(key(1), b"b".to_vec());
-        let ended = futures::future::join(a.commit(), b.commit()).await;
+        let ended = join(a.commit(), b.commit()).await;
         let ended = [ended.0, ended.1];
         assert_eq!(ended.iter().filter(|end| end.is_ok()).count(), 1, "{ended:?}");
         assert!(ended.contains(&Err(TxnError::Conflict)), "{ended:?}");
@@ -300,14 +301,14 @@ fn partitions_agree_on_each_transaction() {
         let here = [1, 2, 3, 4, 5, 6].map(|node| cluster.versions(node, &rows));
         assert!(here.iter().all(|rows| (10..=13).contains(rows)), "{here:?}: half of them each");
         // A read that was routed before its gateway learned of the split is routed again at once.
-        let (first, now) = (meridian_storage::TabletId::new(2), meridian_txn::ReadAt::Unconfirmed);
+        let (first, now) = (TabletId::new(2), ReadAt::Unconfirmed);
         let (took, read) = cluster.time(nodes[0].get(first, vec![key(11)], now)).await;
         assert!(
             matches!(read, Err(TxnError::Moved { .. })) && took < EPOCH,
             "{read:?} after {took:?}"
         );
         nodes[3].merge(first).await.expect("merged");
-        assert!(second > meridian_storage::TabletId::new(2));
+        assert!(second > TabletId::new(2));
         for node in &nodes {
             assert_eq!(all(node).await.len(), 20);
         }
@@ -371,4 +372,43 @@ fn a_whole_partition_returns_after_longer_than_the_retention() {
         equal(&cluster).await;
         assert_eq!(all(&cluster.node(6)).await.len(), 40);
     });
+}
+
+/// The requests that one node sends in four seconds of an outage of the two others, while `readers`
+/// reads wait for different epochs. The reads must succeed after the outage.
+fn requests_without_a_leader(readers: u32) -> usize {
+    run_setup(setup("metro-3"), move |cluster| async move {
+        cluster.create_tablet(1).await;
+        let node = &cluster.node(1);
+        put(node, 1, "before").await.expect("committed");
+        cluster.crash(2, 7).await;
+        cluster.crash(3, 7).await;
+        node.env().sleep(Duration::from_secs(5)).await;
+        let reads = (0..readers).map(async |reader| {
+            node.env().sleep(EPOCH * reader).await;
+            let at = ReadAt::Exact(node.clock().now().earliest);
+            let read = || node.get(TabletId::new(2), vec![key(1)], at);
+            // A read waits for five seconds, which may end before the elections do.
+            let (_, rows) = read().or_else(|_| read()).await.expect("readable");
+            assert_eq!(rows[0].as_ref().expect("present").value, b"before");
+        });
+        let outage = async {
+            cluster.network.listen();
+            node.env().sleep(Duration::from_secs(4)).await;
+            let sent = cluster.network.overheard();
+            cluster.restart(2).await;
+            cluster.restart(3).await;
+            sent.iter().filter(|sent| sent.service == "sequencer" && !sent.answers).count()
+        };
+        join(join_all(reads), outage).await.1
+    })
+}
+
+#[test]
+fn requests_to_close_an_epoch_share_one_search_for_each_leader() {
+    let (one, many) = (requests_without_a_leader(1), requests_without_a_leader(20));
+    // Each of at most three searches asks the two other nodes in up to 17 rounds. Up to 16 more
+    // requests ask those nodes to relay epochs.
+    assert!((1..=3 * 2 * 17 + 16).contains(&one), "{one} requests");
+    assert_eq!(many, one);
 }
