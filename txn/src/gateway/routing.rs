@@ -1,6 +1,7 @@
 //! Request routing: finding the leader of a tablet, or a node with a copy of it, with retries.
 
 use std::future::Future;
+use std::time::Duration;
 
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{NodeId, TabletId};
@@ -26,8 +27,41 @@ pub(crate) async fn ask_leader<T: DeserializeOwned + Send>(
     at_leader(node, tablet, |peer| ask(node, peer, tablet, request.clone(), effect)).await
 }
 
+/// As [`ask_leader`], for an idempotent request that the caller sends again every `period` without
+/// waiting for the result. Leaves further retries to that next request, so that searches do not
+/// accumulate while the tablet has no leader.
+pub(crate) async fn ask_leader_periodically<T: DeserializeOwned + Send>(
+    node: &Node,
+    tablet: TabletId,
+    request: impl Rpc,
+    period: Duration,
+) -> Result<T> {
+    let attempt = |peer| ask(node, peer, tablet, request.clone(), Effect::Repeatable);
+    search_leader(node, tablet, period, attempt).await
+}
+
 /// See [`Node::at_leader`].
-pub(super) async fn at_leader<T, F, A>(node: &Node, tablet: TabletId, mut attempt: A) -> Result<T>
+pub(super) fn at_leader<T, F, A>(
+    node: &Node,
+    tablet: TabletId,
+    attempt: A,
+) -> impl Future<Output = Result<T>>
+where
+    F: Future<Output = Result<T>> + Send,
+    A: FnMut(NodeId) -> F + Send,
+{
+    search_leader(node, tablet, Duration::MAX, attempt)
+}
+
+/// Calls `attempt` for one replica after another until the leader answers. Gives up after
+/// [`RETRY_TIMEOUT`], or before its pauses add up to more than `backoff_budget`. The time of the
+/// attempts is not charged to that budget, so a search over slow links gets as many rounds.
+async fn search_leader<T, F, A>(
+    node: &Node,
+    tablet: TabletId,
+    mut backoff_budget: Duration,
+    mut attempt: A,
+) -> Result<T>
 where
     F: Future<Output = Result<T>> + Send,
     A: FnMut(NodeId) -> F + Send,
@@ -77,6 +111,8 @@ where
             _ => return Err(error),
         };
         if let Some(pause) = pause {
+            let Some(rest) = backoff_budget.checked_sub(pause) else { return Err(error) };
+            backoff_budget = rest;
             retry.pause(pause, error).await?;
             // The replicas may have moved off nodes that no longer answer, so continue with the
             // latest known list.

@@ -25,6 +25,7 @@ use super::requests::Request;
 use super::tablet::handle::Tablet;
 use crate::api::{CommitProtocol, TxnError, TxnId};
 use crate::failpoints;
+use crate::gateway::routing::ask_leader_periodically;
 use crate::gateway::{Node, tablet_map, tick_after};
 
 /// How often a gateway sends heartbeats for its transactions.
@@ -42,7 +43,11 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn send_heartbeats(node: Weak<Node>) {
     while let Some(node) = tick_after(HEARTBEAT_INTERVAL, &node).await {
         for (tablet, txns) in node.transactions.by_tablet(node.env().moment(), HEARTBEAT_INTERVAL) {
-            rpc::send_detached(&node, tablet, Request::Heartbeat { tablet, txns });
+            let (sender, request) = (Arc::clone(&node), Request::Heartbeat { tablet, txns });
+            node.env().spawn(async move {
+                _ = ask_leader_periodically::<()>(&sender, tablet, request, HEARTBEAT_INTERVAL)
+                    .await;
+            });
         }
     }
 }
@@ -128,7 +133,7 @@ fn tick(node: &Arc<Node>, tablet: &Tablet, leader: &Arc<Leader>) {
 
 /// Asks the coordinator about a transaction that is in doubt in `participant`, and applies the answer.
 async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anchor: Anchor) {
-    let commit = match rpc::check_status(&node, txn, &anchor).await {
+    let commit = match rpc::poll_status(&node, txn, &anchor, BUSY_INTERVAL).await {
         Ok(TxnStatus::Committed(at)) => Some(at),
         Ok(TxnStatus::Aborted) => None,
         Ok(TxnStatus::Pending) => {

@@ -20,6 +20,7 @@ mod latency;
 mod leases;
 mod lists;
 mod one_entry;
+mod outages;
 mod paper;
 mod processes;
 mod retention;

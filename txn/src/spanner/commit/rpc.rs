@@ -1,6 +1,7 @@
 //! The requests that several commit paths send to tablet leaders.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_storage::TabletId;
@@ -8,7 +9,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::two_phase::messages::{Anchor, TxnStatus};
 use crate::api::{Committed, Result, TxnId};
-use crate::gateway::routing::ask_leader;
+use crate::gateway::routing::{ask_leader, ask_leader_periodically};
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
 use crate::gateway::{Node, tablet_map};
@@ -49,11 +50,27 @@ pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item =
     }
 }
 
-/// Asks a transaction's coordinator for the outcome. `anchor` is a key that the transaction writes
-/// in the coordinator's tablet. The decision record follows that key through splits and merges, so
-/// the request goes to the tablet that now contains the key.
+/// Asks a transaction's coordinator for the outcome.
 pub(crate) async fn check_status(node: &Node, txn: TxnId, anchor: &Anchor) -> Result<TxnStatus> {
-    let tablet = tablet_map::coordinator_of(node, anchor).await?;
-    let request = Request::CheckStatus { tablet, txn, anchor: anchor.clone() };
+    let (tablet, request) = status_request(node, txn, anchor).await?;
     ask_leader(node, tablet, request, Effect::Repeatable).await
+}
+
+/// As [`check_status`], for a caller that asks again every `period` without waiting for the answer.
+pub(crate) async fn poll_status(
+    node: &Node,
+    txn: TxnId,
+    anchor: &Anchor,
+    period: Duration,
+) -> Result<TxnStatus> {
+    let (tablet, request) = status_request(node, txn, anchor).await?;
+    ask_leader_periodically(node, tablet, request, period).await
+}
+
+/// The coordinator's tablet, and the request for the outcome. `anchor` is a key that the transaction
+/// writes in that tablet. The decision record follows that key through splits and merges, so the
+/// request goes to the tablet that now contains the key.
+async fn status_request(node: &Node, txn: TxnId, anchor: &Anchor) -> Result<(TabletId, Request)> {
+    let tablet = tablet_map::coordinator_of(node, anchor).await?;
+    Ok((tablet, Request::CheckStatus { tablet, txn, anchor: anchor.clone() }))
 }
